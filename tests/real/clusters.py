@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import json
 import os
+import shlex
 import signal
 import subprocess
+import tempfile
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Set
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -21,6 +24,7 @@ from kubernetes_asyncio.client import ApiClient, ApiException
 
 from informer import Resource
 from tests.clients import open_configured
+from tests.processes import finished
 
 CRDS = Resource(
     "apiextensions.k8s.io", "v1", "customresourcedefinitions", kind="CustomResourceDefinition", namespaced=False
@@ -32,6 +36,9 @@ GIVE_UP_SECONDS = 180.0
 """How long a test waits for what takes a second or two. Servers and machines are slow at times, and only a failure waits so long."""
 
 _RBAC = "rbac.authorization.k8s.io"
+_ACCOUNTS = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
+_ROLES = Resource(_RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False)
+_BINDINGS = Resource(_RBAC, "v1", "clusterrolebindings", kind="ClusterRoleBinding", namespaced=False)
 _NOT_READY = frozenset({404, 429, 500, 503, 504})
 """What a server answers while it takes up a resource, or is behind."""
 MERGE = "application/merge-patch+json"
@@ -89,19 +96,21 @@ class Cluster:
     client: Any
     _clients: list[Any] = field(factory=list, init=False)
     _made: list[tuple[Resource, str]] = field(factory=list, init=False)
+    _files: ExitStack = field(factory=ExitStack, init=False)
 
-    async def api_client(self, context: str | None = None) -> Any:
-        """A client of its own, for another context or to be cut off; closed at the end of the test."""
-        made = await open_configured(self.package, str(self.kubeconfig), context)
+    async def api_client(self, context: str | None = None, *, kubeconfig: Path | None = None) -> Any:
+        """A client of its own, for another user or to be cut off; closed at the end of the test."""
+        made = await open_configured(self.package, str(kubeconfig or self.kubeconfig), context)
         self._clients.append(made)
         return made
 
     async def close(self) -> None:
         """Remove what was made, close the clients."""
-        for resource, name in reversed(self._made):
-            await self.delete(resource, name)
-            if resource is CRDS:
-                await self._gone(name)
+        with self._files:
+            for resource, name in reversed(self._made):
+                await self.delete(resource, name)
+                if resource is CRDS:
+                    await self._gone(name)
         for made in (*self._clients, self.client, self._admin):
             await made.close()
         await _sockets_closed()
@@ -177,14 +186,63 @@ class Cluster:
             if error.status not in {404, 409}:
                 raise
 
+    async def shell(self, command: str, *, stdin: str = "") -> str:
+        """Run a command as an administrator of this cluster would, and return its output. It must succeed."""
+        with tempfile.TemporaryDirectory() as cache, tempfile.TemporaryFile("w+") as given:
+            given.write(stdin)
+            given.seek(0)
+            process = await asyncio.create_subprocess_shell(
+                command,
+                env={**os.environ, "KUBECONFIG": str(self.kubeconfig), "KUBECACHEDIR": cache},
+                stdin=given,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            )
+            output, errors = await finished(process, GIVE_UP_SECONDS)
+        assert process.returncode == 0, f"{command}\n{errors.decode()}"
+        return output.decode()
+
+    async def kubectl(self, *arguments: str, stdin: str = "") -> str:
+        """As `shell`, for the kubectl on PATH."""
+        return await self.shell(shlex.join(["kubectl", *arguments]), stdin=stdin)
+
     # ------------------------------------------------------------------ throw-away things
+
+    async def own(self, resource: Resource, obj: Mapping[str, Any]) -> dict[str, Any]:
+        """Create a cluster-scoped object, and delete it at the end of the test."""
+        made = await self.create(resource, obj)
+        self._made.append((resource, made["metadata"]["name"]))
+        return made
+
+    async def lock(self, name: str) -> None:
+        """Keep tests of other processes from using something with a fixed name, until this test ends."""
+        key = uuid.uuid5(uuid.NAMESPACE_URL, f"{self.kubeconfig}/{name}")
+        file = self._files.enter_context(Path(tempfile.gettempdir(), f"informer-test-{key}.lock").open("w"))  # noqa: SIM115, ASYNC230
+        await asyncio.to_thread(fcntl.flock, file, fcntl.LOCK_EX)
+
+    async def account(self, *rules: Mapping[str, Any]) -> Path:
+        """The kubeconfig of a new ServiceAccount that has these RBAC rules in all namespaces, and no other rights."""
+        name = await self.namespace()
+        await self.create(_ACCOUNTS, {"metadata": {"name": name, "namespace": name}})
+        if rules:
+            await self.own(_ROLES, {"metadata": {"name": name}, "rules": list(rules)})
+            role = {"apiGroup": _RBAC, "kind": "ClusterRole", "name": name}
+            subject = {"kind": "ServiceAccount", "name": name, "namespace": name}
+            await self.own(_BINDINGS, {"metadata": {"name": name}, "roleRef": role, "subjects": [subject]})
+            await self.authorized(f"system:serviceaccount:{name}:{name}", rules[-1])
+        issued = await self.request("POST", f"{_ACCOUNTS.path(name, name)}/token", {"spec": {}})
+        config = yaml.safe_load(self.kubeconfig.read_text())
+        for user in config["users"]:
+            user["user"] = {"token": issued["status"]["token"]}
+        file = Path(self._files.enter_context(tempfile.TemporaryDirectory()), "kubeconfig")
+        await asyncio.to_thread(file.write_text, yaml.safe_dump(config))
+        return file
 
     async def namespace(self) -> str:
         """A new namespace; on a server without core/v1 any name will do."""
         name = f"informer-test-{uuid.uuid4().hex[:10]}"
         if self.serves_core:
-            await self.create(NAMESPACES, {"metadata": {"name": name}})
-            self._made.append((NAMESPACES, name))
+            await self.own(NAMESPACES, {"metadata": {"name": name}})
         return name
 
     async def widgets(self, *, schema: Mapping[str, Any] | None = None) -> Resource:
@@ -216,6 +274,7 @@ class Cluster:
         if not published.exists():
             pytest.skip(f"{published} is not there")
         name = f"{NODEPOOLS.plural}.{NODEPOOLS.group}"
+        await self.lock(name)
         try:
             if "deletionTimestamp" in (await self.get(CRDS, name))["metadata"]:
                 await self._gone(name)
@@ -235,8 +294,7 @@ class Cluster:
     async def install(self, crd: Mapping[str, Any], resource: Resource) -> None:
         """Install a CRD until the end of the test; returns once it is served."""
         name = crd["metadata"]["name"]
-        await self.create(CRDS, crd)
-        self._made.append((CRDS, name))
+        await self.own(CRDS, crd)
         # Until then an earlier CRD of this name may answer for it.
         await wait_until(lambda: self._established(name))
         await self.served(resource)
@@ -355,17 +413,19 @@ class RealApi:
     directory: Path
     kind: str
     flags: str = ""
+    controllers: bool = True
 
     async def compact(self) -> None:
         """Forget every version but the newest, so that old watches and continue tokens get 410."""
         await self._run("compact")
 
-    def kill(self) -> None:
-        """Both processes at once, as when the machine dies. Told to stop, they would wait ten seconds for open watches."""
-        for process in ("apiserver", "etcd"):
+    def kill(self, *others: str) -> None:
+        """API server and etcd at once, as when the machine dies. Told to stop, they would wait ten seconds for open watches."""
+        for process in (*others, "apiserver", "etcd"):
             file = self.directory / f"{process}.pid"
             if file.exists():
-                os.kill(int(file.read_text()), signal.SIGKILL)
+                with suppress(ProcessLookupError):
+                    os.kill(int(file.read_text()), signal.SIGKILL)
                 file.unlink()  # the script asks whether the process is there, and nobody may have reaped it yet
 
     async def start(self) -> None:
@@ -389,6 +449,7 @@ class RealApi:
         settings = {
             "API_PORT": str(urlsplit(server).port),
             "ETCD_PORT": (self.directory / "etcd.port").read_text().strip(),
+            "CONTROLLERS": "on" if self.controllers else "off",
         }
         if self.flags:
             settings["SERVER_FLAGS"] = self.flags

@@ -2,7 +2,9 @@
 
 Without it every test here is skipped, and says so. A server that is named and does not answer is a failure, not a skip.
 
-Every test runs once with each client that a user may bring, unless `WITHOUT_A_CLIENT` says why not.
+Every test runs once with each client that a user may bring, unless it is marked `one_client`.
+
+Tests share these servers and run in parallel. To kill or compact a server, or to give it flags, use `servers.own_server`.
 """
 
 from __future__ import annotations
@@ -14,7 +16,6 @@ from pathlib import Path
 
 import pytest
 from kubernetes_asyncio.client import ApiException
-from kubernetes_asyncio.config import new_client_from_config
 
 from informer.cache.backoff import Backoff
 from tests.clients import CLIENTS
@@ -22,15 +23,9 @@ from tests.real.clusters import Cluster, cluster_of, kubeconfigs
 
 _NONE_NAMED = "INFORMER_TEST_KUBECONFIGS names no kubeconfig of a real API server"
 
-WITHOUT_A_CLIENT = {
-    "test_role_real.py": "of the library only the fake server's role is on trial",
-    "test_cli_real.py": "the command line makes its own client",
-    "test_replicas": "they are processes with a client of their own; the other tests of shards ask with both",
-    "test_rules_refuse_what_checks_find": "of the library only checks and the command line take part",
-    "test_the_policy_lets_unchanged_values_pass": "of the library only the command line takes part",
-    "test_every_word_of_a_schema": "of the library only checks take part",
-}
-"""The modules and tests that hand no client to the library, and why; they run once."""
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "one_client: runs once, because the choice of client does not matter to it")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -40,8 +35,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             metafunc.parametrize("kubeconfig", files, ids=[file.parent.name for file in files])
         else:
             metafunc.parametrize("kubeconfig", [pytest.param(None, marks=pytest.mark.skip(reason=_NONE_NAMED))])
-    names = {metafunc.definition.path.name, metafunc.function.__name__}
-    if "package" in metafunc.fixturenames and not names & WITHOUT_A_CLIENT.keys():
+    if "package" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("one_client"):
         metafunc.parametrize("package", CLIENTS)
 
 
@@ -53,30 +47,29 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @functools.cache
-def _serves_core(kubeconfig: Path) -> bool:
-    async def ask() -> bool:
-        async with await new_client_from_config(str(kubeconfig), persist_config=False) as client:
+def _kind(kubeconfig: Path) -> str:
+    """The name of the fixture that this server is for."""
+
+    async def ask() -> str:
+        async with cluster_of(kubeconfig, core=False, package="kubernetes_asyncio") as server:
             try:
-                await client.call_api("/api", "GET", auth_settings=["BearerToken"], _preload_content=True)
+                await server.request("GET", "/api")
             except ApiException as error:
                 if error.status == 404:
-                    return False
+                    return "crd"
                 raise
-            return True
+            minor = int((await server.request("GET", "/version"))["minor"].rstrip("+"))
+            return "old" if minor <= 20 else "core"
 
     with asyncio.Runner() as runner:
         return runner.run(ask())
 
 
-def _find(*, core: bool) -> Path:
-    files = kubeconfigs()
-    if not files:
-        pytest.skip(_NONE_NAMED)
-    for file in files:
-        if _serves_core(file) is core:
+def _find(kind: str, description: str) -> Path:
+    for file in kubeconfigs():
+        if _kind(file) == kind:
             return file
-    what = "serves core/v1" if core else "serves custom resources only"
-    pytest.skip(f"no server of INFORMER_TEST_KUBECONFIGS {what}")
+    pytest.skip(f"INFORMER_TEST_KUBECONFIGS names no {description}")
 
 
 @pytest.fixture(autouse=True)
@@ -93,20 +86,23 @@ def package() -> str:
 
 @pytest.fixture
 def core_kubeconfig() -> Path:
-    """A server with core/v1: pods, RBAC, evictions."""
-    return _find(core=True)
+    return _find("core", "cluster")
+
+
+@pytest.fixture
+def old_kubeconfig() -> Path:
+    return _find("old", "API server of Kubernetes 1.20")
 
 
 @pytest.fixture
 def crd_kubeconfig() -> Path:
-    """A server of custom resources alone, with streaming lists."""
-    return _find(core=False)
+    return _find("crd", "apiextensions-apiserver")
 
 
 @pytest.fixture
 def serves_core(kubeconfig: Path) -> bool:
     """Whether the server of this test has core/v1."""
-    return _serves_core(kubeconfig)
+    return _kind(kubeconfig) != "crd"
 
 
 @pytest.fixture
@@ -118,8 +114,15 @@ async def cluster(kubeconfig: Path, serves_core: bool, package: str) -> AsyncIte
 
 @pytest.fixture
 async def core(core_kubeconfig: Path, package: str) -> AsyncIterator[Cluster]:
-    """The server with core/v1."""
+    """A whole control plane: garbage collector, scheduler and all other controllers act on what the test creates."""
     async with cluster_of(core_kubeconfig, core=True, package=package) as made:
+        yield made
+
+
+@pytest.fixture
+async def old(old_kubeconfig: Path, package: str) -> AsyncIterator[Cluster]:
+    """The API server of Kubernetes 1.20, without controllers: for tests that are about old servers."""
+    async with cluster_of(old_kubeconfig, core=True, package=package) as made:
         yield made
 
 

@@ -10,6 +10,7 @@ import random
 import shutil
 import signal
 import socket
+import tempfile
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -70,7 +71,7 @@ class OwnServer:
     async def cluster(self, package: str = "kubernetes_asyncio") -> AsyncIterator[Cluster]:
         """As the fixtures have it. What is made stays: the server goes with it."""
         file = self.directory / "kubeconfig"
-        async with cluster_of(file, core=self.api.kind == "core", package=package) as made:
+        async with cluster_of(file, core=self.api.kind != "crd", package=package) as made:
             try:
                 yield made
             finally:
@@ -128,20 +129,26 @@ def _free_ports() -> tuple[int, int]:
 
 
 @contextmanager
-def own_server(kind: str, directory: Path, flags: str = "") -> Iterator[OwnServer]:
-    """A running server; it and its data are gone afterwards."""
+def own_server(kind: str, flags: str = "", *, controllers: bool = True) -> Iterator[OwnServer]:
+    """A running server, for a synchronous fixture; its processes and its data are gone afterwards.
+
+    Args:
+        kind: "cluster" (1.34), "core" (1.20) or "crd" (custom resources only).
+        flags: for the API server.
+        controllers: whether a "cluster" has more than its API server.
+    """
     script = shared_files() / "realapi" / "realapi"
     api_port, etcd_port = _free_ports()
-    directory.mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="informer-test-"))
     # The ports are read from where the script leaves them.
     (directory / "etcd.port").write_text(str(etcd_port))
     (directory / "kubeconfig").write_text(
         json.dumps({"clusters": [{"cluster": {"server": f"https://127.0.0.1:{api_port}"}}]})
     )
-    server = OwnServer(RealApi(script, directory, kind, flags))
+    server = OwnServer(RealApi(script, directory, kind, flags, controllers))
     try:
         asyncio.run(server.start())
         yield server
     finally:
-        server.kill()
+        server.api.kill("kubelet", "scheduler", "controllers")
         shutil.rmtree(directory, ignore_errors=True)

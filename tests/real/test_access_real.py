@@ -42,13 +42,13 @@ VIEWER = {"kind": "User", "name": "viewer", "apiGroup": RBAC}
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OwnServer]:
+def server() -> Iterator[OwnServer]:
     """A server with core/v1, whose tokens and certificates the tests change."""
     if not os.environ.get("INFORMER_TEST_SHARED"):
         pytest.skip("INFORMER_TEST_SHARED names no directory with the realapi script")
     # So few that the smallest share of them is one request at a time.
     flags = "--max-requests-inflight=20 --max-mutating-requests-inflight=10"
-    with own_server("core", tmp_path_factory.mktemp("access") / "core", flags) as made:
+    with own_server("core", flags) as made:
         yield made
 
 

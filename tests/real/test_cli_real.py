@@ -18,7 +18,7 @@ from informer.cli.resource_names import resolve
 from tests import patches
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
 @frozen

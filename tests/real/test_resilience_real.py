@@ -30,11 +30,11 @@ WITHOUT_CACHE = "--watch-cache=false"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OwnServer]:
+def server() -> Iterator[OwnServer]:
     """A server of custom resources, killed and restored as the tests like."""
     if not os.environ.get("INFORMER_TEST_SHARED"):
         pytest.skip("INFORMER_TEST_SHARED names no directory with the realapi script")
-    with own_server("crd", tmp_path_factory.mktemp("resilience") / "crd") as made:
+    with own_server("crd") as made:
         yield made
 
 

@@ -15,7 +15,7 @@ from informer import InformerFactory, Resource
 from informer.testing import FakeApiServer
 from tests.real.clusters import GIVE_UP_SECONDS, MERGE, Cluster
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 RBAC = "rbac.authorization.k8s.io"
 ROLES = Resource(RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False)

@@ -17,7 +17,7 @@ from tests import patches
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster
 from tests.real.test_schema_real import create_dry
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 TEXT: dict[str, Any] = {"type": "string"}
 SCHEMA: dict[str, Any] = {

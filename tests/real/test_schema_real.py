@@ -18,7 +18,7 @@ from tests.checks.schema_cases import CASES, SPEC_SCHEMA
 from tests.checks.schema_cases import crd as crd_with
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, NODEPOOLS, Cluster, shared_files
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 
 async def verdict(cluster: Cluster, resource: Resource, namespace: str, spec: Any, name: str = "probe") -> list[str]:

@@ -26,10 +26,10 @@ SECONDS = 180.0  # until replicas have started and caught up, on a machine that 
 
 
 @pytest.fixture(scope="module")
-def selecting_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OwnServer]:
+def selecting_server() -> Iterator[OwnServer]:
     """A server that selects shards itself."""
     flags = "--feature-gates=ShardedListAndWatch=true"
-    with own_server("crd", tmp_path_factory.mktemp("shards") / "crd", flags) as made:
+    with own_server("crd", flags) as made:
         yield made
 
 
