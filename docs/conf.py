@@ -19,7 +19,6 @@ project = "kube-informer"
 author = "The kube-informer authors"
 copyright = author  # noqa: A001 - Sphinx asks for this name
 release = metadata.version("kube-informer")
-REPOSITORY = "https://github.com/kube-informer/kube-informer"
 
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_enable_extensions = ["colon_fence", "deflist"]
@@ -104,8 +103,8 @@ def _without_fences(lines: list[str]) -> list[str]:
 
 
 def _add_to_page(_app: Any, name: str, source: list[str]) -> None:
-    """Add what a code host would show as raw directives. What is outside of docs/ is in the repository."""
-    source[0] = re.sub(r"\]\((\.\./)+(tests/.*?)\)", rf"]({REPOSITORY}/blob/main/\2)", source[0])
+    """Add what a code host would show as raw directives. A link out of docs/ becomes the path of its file."""
+    source[0] = re.sub(r"\[([^]]*)\]\((?:\.\./)+(tests/.*?)\)", r"\1 (`\2`)", source[0])
     if name == "index":
         source[0] += "".join(_sidebar(section) for section in source[0].split("\n## ")[1:])
     elif name == "reference":

@@ -25,6 +25,13 @@ def test_links(name: str) -> None:
         assert target.startswith("https://") or (here / target).exists(), target
 
 
+def test_addresses() -> None:
+    """When the package, a page or an alert names an address, it should be on a site that is known to exist."""
+    files = [ROOT / "pyproject.toml", *ROOT.glob("*.md"), *DOCS.rglob("*.md"), *DOCS.glob("observability/*.*")]
+    sites = {site for file in files for site in re.findall(r"https://([\w.-]+)", file.read_text())}
+    assert sites <= {"keepachangelog.com", "semver.org", "kubernetes.io"}
+
+
 @pytest.mark.parametrize("name", sorted({*PAGES} - WRITTEN_BY_THE_BENCH))
 def test_plain_markdown(name: str) -> None:
     """When a code host shows a page, no directive of Sphinx should stand in it as text."""

@@ -25,7 +25,7 @@ tests:
                 their finalizers may wait. The log names each with the field and the kubectl command that helps:
                 kubectl -n ops logs op-1 --since=24h | grep -E '(is|are) withheld'.
                 So does kubectl describe, if the program has a Manager. Once the field is fixed, the object comes in by itself.
-              runbook_url: https://docs.example/kube-informer/on-call.html#from-an-alert
+              runbook: docs/on-call.md#from-an-alert
     promql_expr_test:
       - expr: count(ALERTS{alertstate="firing"}) by (alertname)
         eval_time: 40m
@@ -112,7 +112,7 @@ tests:
             exp_annotations:
               summary: Requests for w keep failing, though not all of them
               description: "More than nine in 15 minutes have failed for 20 minutes, in op-2: list 503; watch ConnectionError; 401, 403 and 404 do not end by waiting."
-              runbook_url: https://docs.example/kube-informer/on-call.html#from-an-alert
+              runbook: docs/on-call.md#from-an-alert
   - name: handlers that hang, are busy, are idle now and then, and are far behind
     interval: 30s
     input_series:

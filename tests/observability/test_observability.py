@@ -32,7 +32,6 @@ DASHBOARD = DOCS / "observability" / "dashboard.json"
 COMMON = {"resource", "informer"}
 CONTROLLERS = {"controller", "manager"}
 PROMETHEUS = {"le", "job", "instance", "namespace", "pod"}
-BASE = "https://docs.example/kube-informer/"
 
 
 CONTROLLER = SimpleNamespace(name="widgets", queue_depth=0, workers=4, active=0, longest_run=0.0)
@@ -139,7 +138,7 @@ def test_alert(rule: dict[str, Any]) -> None:
     assert set(rule) == {"alert", "expr", "for", "labels", "annotations"}
     assert re.fullmatch(r"\d+m", rule["for"])
     assert rule["labels"]["severity"] in {"warning", "critical"}
-    assert set(rule["annotations"]) == {"summary", "description", "runbook_url"}
+    assert set(rule["annotations"]) == {"summary", "description", "runbook"}
     dropped = re.findall(r"\bwithout \(([^)]*)\)", in_full(rule["expr"]))
     assert templates.isdisjoint(name.strip() for group in dropped for name in group.split(","))
     assert " by (" not in in_full(rule["expr"]), "whoever is paged needs the labels of the pod"
@@ -147,12 +146,9 @@ def test_alert(rule: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_runbook(rule: dict[str, Any]) -> None:
-    """When an alert names its page, the address should have the base that is to be replaced, a page and a heading of it."""
-    address = rule["annotations"]["runbook_url"]
-    page, _, heading = address.removeprefix(BASE).partition(".html#")
-    assert address == f"{BASE}{page}.html#{heading}"
-    assert re.search(rf"(?im)^#+ {heading.replace('-', ' ')}$", (DOCS / f"{page}.md").read_text())
-    assert f"in place of {BASE.rstrip('/')}:" in ALERTS.read_text()
+    """When an alert names its page, the manual should have that page and heading."""
+    page, heading = rule["annotations"]["runbook"].split("#")
+    assert re.search(rf"(?im)^#+ {heading.replace('-', ' ')}$", (DOCS.parent / page).read_text())
 
 
 def test_alerts_cover() -> None:
