@@ -12,12 +12,12 @@ from informer.resource import Resource
 from informer.selectors import compile_label_selector
 from informer.testing.apiserver import builtin
 from informer.testing.apiserver.history import History, Key
-from informer.testing.apiserver.objects import Objects, Served, Validator, WriteOptions
+from informer.testing.apiserver.objects import Objects, Propagation, Served, Validator, WriteOptions
 from informer.testing.virtual import now as loop_now
 
 PathParts: TypeAlias = tuple[str, str, str]
 
-_AS_GIVEN: Final = WriteOptions(keep_status=True)
+_AS_GIVEN: Final = WriteOptions(direct=True)
 
 
 class FakeCluster:
@@ -34,8 +34,8 @@ class FakeCluster:
     ) -> None:
         self._random = random.Random(seed)
         self._history = History()
-        self._objects = Objects(self._history, now, self._random)
         self._served: dict[PathParts, Served] = {}
+        self._objects = Objects(self._history, self._served, now, self._random)
         for resource in resources:
             self.add_resource(resource)
 
@@ -111,14 +111,28 @@ class FakeCluster:
         served = self._find(resource)
         return self._objects.patch(served, self._key(served, name, namespace), patch, _AS_GIVEN).copy()
 
-    def delete(self, resource: Resource, name: str, *, namespace: str | None = None) -> None:
-        """Delete an object; finalizers hold it as they do on a real server.
+    def delete(
+        self, resource: Resource, name: str, *, namespace: str | None = None, propagation: Propagation | None = None
+    ) -> None:
+        """Delete an object; finalizers hold it as they do on a real server. `propagation` is the `propagationPolicy`.
 
         Raises:
             StatusError: 404.
         """
         served = self._find(resource)
-        self._objects.delete(served, self._key(served, name, namespace))
+        self._objects.delete(served, self._key(served, name, namespace), propagation=propagation)
+
+    @property
+    def finish_deletions(self) -> bool:
+        """True (the default) when the finalizer that a DELETE adds, `orphan` or `foregroundDeletion`, is removed at once.
+
+        There is no garbage collector, so dependents are never changed. Set this to False to play its part in the test.
+        """
+        return self._objects.finish_deletions
+
+    @finish_deletions.setter
+    def finish_deletions(self, finish: bool) -> None:
+        self._objects.finish_deletions = finish
 
     def get(self, resource: Resource, name: str, *, namespace: str | None = None) -> dict[str, Any]:
         """One object.

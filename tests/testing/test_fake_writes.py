@@ -433,3 +433,28 @@ async def test_immutable_content(server: FakeApiServer, http: Http):
         text = f'ConfigMap "a" is invalid: {part}: Forbidden: field is immutable when `immutable` is set'
         assert (status, refused["message"]) == (422, text)
     assert server.get(CONFIG_MAPS, "a")["data"] == {"key": "1"}
+
+
+@pytest.mark.parametrize(("policy", "finalizer"), [("Orphan", "orphan"), ("Foreground", "foregroundDeletion")])
+async def test_propagation(server: FakeApiServer, http: Http, policy: str, finalizer: str):
+    """When a DELETE leaves work to the garbage collector, it should add its finalizer, which stays only on request."""
+    for name, finish in (("a", True), ("b", False)):
+        server.finish_deletions = finish
+        server.create(WIDGETS, widget(name))
+        _, body = await http("DELETE", f"{PATH}/{name}", {"propagationPolicy": policy})
+        assert body["metadata"]["finalizers"] == [finalizer]
+    assert server.objects(WIDGETS) == [body]
+    server.delete(WIDGETS, "b", namespace="team-a", propagation="Background")
+    assert server.objects(WIDGETS) == []
+
+
+async def test_a_terminating_namespace(server: FakeApiServer, http: Http):
+    """When a namespace is being deleted, it should refuse new objects and allow changes to those that it has."""
+    namespaces = Resource.parse("namespaces.v1")
+    server.add_resource(namespaces)
+    server.create(namespaces, {"metadata": {"name": "team-a", "finalizers": ["example.test/hold"]}})
+    assert (await http("POST", PATH, widget("a")))[0] == 201
+    server.delete(namespaces, "team-a")
+    status, body = await http("POST", PATH, widget("b"))
+    assert (status, body["details"]["causes"][0]["reason"]) == (403, "NamespaceTerminating")
+    assert (await http("PATCH", f"{PATH}/a", {"spec": {"n": 1}}, kind=MERGE))[0] == 200

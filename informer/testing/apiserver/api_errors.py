@@ -1,4 +1,4 @@
-"""The API server's refusals, in its own shapes: `v1.Status` bodies taken from Kubernetes 1.20 and 1.36 servers."""
+"""The API server's refusals, in its own shapes: `v1.Status` bodies taken from Kubernetes 1.34."""
 
 from __future__ import annotations
 
@@ -141,18 +141,36 @@ _FAULTS = {
     "Required value": "FieldValueRequired",
     "Unsupported value": "FieldValueNotSupported",
 }
-_PATCH_OPTIONS = Resource("meta.k8s.io", "v1", "patchoptions", kind="PatchOptions")
-_LIST_OPTIONS = Resource("meta.k8s.io", "v1", "listoptions", kind="ListOptions")
+_OPTIONS = Resource("meta.k8s.io", "v1", "options")
 
 
 def invalid_options(faults: Sequence[tuple[str, str, str]]) -> StatusError:
     """422: query parameters that exclude each other."""
-    return invalid(_LIST_OPTIONS, "", "ListOptions", faults)
+    return invalid(_OPTIONS, "", "ListOptions", faults)
 
 
 def invalid_patch_option(name: str, fault: str, text: str) -> StatusError:
     """422: a query parameter that this kind of patch needs, or must not have."""
-    return invalid(_PATCH_OPTIONS, "", "PatchOptions", [(name, fault, text)])
+    return invalid(_OPTIONS, "", "PatchOptions", [(name, fault, text)])
+
+
+def invalid_propagation(fault: str, text: str) -> StatusError:
+    """422: a DELETE with a `propagationPolicy` that it cannot have."""
+    return invalid(_OPTIONS, "", "DeleteOptions", [("propagationPolicy", fault, text)])
+
+
+def namespace_terminating(resource: Resource, name: str, namespace: str) -> StatusError:
+    """403: nothing can be created in a namespace that is being deleted."""
+    message = (
+        f'{group_resource(resource)} "{name}" is forbidden: '
+        f"unable to create new content in namespace {namespace} because it is being terminated"
+    )
+    cause = {
+        "reason": "NamespaceTerminating",
+        "message": f"namespace {namespace} is being terminated",
+        "field": "metadata.namespace",
+    }
+    return StatusError(403, "Forbidden", message, details=details(resource, name, causes=[cause]))
 
 
 def unauthorized() -> StatusError:

@@ -1,7 +1,8 @@
-"""The differences between Kubernetes' own kinds and custom resources, as a 1.20 server shows them."""
+"""The differences between Kubernetes' own kinds and custom resources, as a 1.34 server shows them."""
 
 from __future__ import annotations
 
+import base64
 import re
 from collections.abc import Callable, Iterable, Mapping, Set
 from datetime import UTC, datetime
@@ -29,6 +30,8 @@ class BuiltIn:
         generation: it counts changes of the spec in `metadata.generation`.
         needs_version: a PUT without `metadata.resourceVersion` is refused.
         put_creates: a PUT creates an object that does not exist.
+        delete_returns_object: a DELETE is answered with the object, not with a Status.
+        collected: a DELETE's `propagationPolicy` counts.
         selectable: the fields for `fieldSelector`, besides name and namespace.
         decode: brings an object into the form in which it is stored; raises `DecodeError`.
         validate: yields (field path, what is wrong) for an object that could be decoded.
@@ -38,6 +41,8 @@ class BuiltIn:
     generation: bool = False
     needs_version: bool = False
     put_creates: bool = False
+    delete_returns_object: bool = False
+    collected: bool = True
     selectable: Set[str] = frozenset()
     decode: Callable[[Object], None] = lambda _obj: None
     validate: Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]] = lambda _obj: ()
@@ -48,6 +53,16 @@ def built_in(resource: Resource) -> BuiltIn | None:
     if "." in resource.group and not resource.group.endswith(".k8s.io"):
         return None
     return _KINDS.get((resource.group, resource.plural), BuiltIn())
+
+
+def _decode_secret(secret: Object) -> None:
+    """`stringData` can only be written: it ends up in `data`."""
+    data = secret.pop("data", None) or {}
+    for key, text in (secret.pop("stringData", None) or {}).items():
+        if not isinstance(text, str | None):
+            raise DecodeError("json: cannot unmarshal into Go struct field Secret.stringData of type string")
+        data[key] = base64.b64encode((text or "").encode(errors="replace")).decode()
+    secret |= ({"data": data} if data else {}) | {"type": secret.pop("type", None) or "Opaque"}
 
 
 _LEASE_SPEC: Final = ("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions")
@@ -76,7 +91,7 @@ def _validate_lease(lease: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     if (seconds := spec.get("leaseDurationSeconds")) is not None and seconds <= 0:
         yield "spec.leaseDurationSeconds", f"{seconds}: must be greater than 0"
     if (transitions := spec.get("leaseTransitions")) is not None and transitions < 0:
-        yield "spec.leaseTransitions", f"{transitions}: must to greater or equal than 0"
+        yield "spec.leaseTransitions", f"{transitions}: must be greater than or equal to 0"
 
 
 # The fields of an Event in their order, and those that are written even when they are empty.
@@ -134,7 +149,7 @@ _EVENT_FIELDS: Final = frozenset(
     }
 )
 _RBAC: Final = BuiltIn(status=False, put_creates=True)
-_EVENTS: Final = BuiltIn(status=False, put_creates=True, selectable=_EVENT_FIELDS)
+_EVENTS: Final = BuiltIn(status=False, put_creates=True, collected=False, selectable=_EVENT_FIELDS)
 _CORE_EVENTS: Final = evolve(_EVENTS, decode=_decode_event, validate=_validate_event)
 _WORKLOAD: Final = BuiltIn(generation=True)
 
@@ -142,18 +157,24 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "configmaps"): BuiltIn(status=False),
     ("", "endpoints"): BuiltIn(status=False, put_creates=True),
     ("", "events"): _CORE_EVENTS,
-    ("", "namespaces"): BuiltIn(selectable={"status.phase"}),
+    ("", "namespaces"): BuiltIn(delete_returns_object=True, selectable={"status.phase"}),
     ("", "nodes"): BuiltIn(selectable={"spec.unschedulable"}),
-    ("", "pods"): BuiltIn(selectable=_POD_FIELDS),
+    ("", "persistentvolumeclaims"): BuiltIn(delete_returns_object=True),
+    ("", "persistentvolumes"): BuiltIn(delete_returns_object=True),
+    ("", "pods"): BuiltIn(generation=True, delete_returns_object=True, selectable=_POD_FIELDS),
     ("", "replicationcontrollers"): BuiltIn(generation=True, selectable={"status.replicas"}),
-    ("", "secrets"): BuiltIn(status=False, selectable={"type"}),
-    ("", "serviceaccounts"): BuiltIn(status=False),
-    ("", "services"): BuiltIn(needs_version=True, selectable={"spec.clusterIP", "spec.type"}),
+    ("", "resourcequotas"): BuiltIn(delete_returns_object=True),
+    ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),
+    ("", "serviceaccounts"): BuiltIn(delete_returns_object=True, status=False),
+    ("", "services"): BuiltIn(
+        delete_returns_object=True, needs_version=True, selectable={"spec.clusterIP", "spec.type"}
+    ),
     ("apps", "daemonsets"): _WORKLOAD,
     ("apps", "deployments"): _WORKLOAD,
     ("apps", "replicasets"): BuiltIn(generation=True, selectable={"status.replicas"}),
     ("apps", "statefulsets"): _WORKLOAD,
-    ("batch", "jobs"): BuiltIn(selectable={"status.successful"}),
+    ("batch", "cronjobs"): _WORKLOAD,
+    ("batch", "jobs"): BuiltIn(generation=True, selectable={"status.successful"}),
     ("coordination.k8s.io", "leases"): BuiltIn(
         status=False, needs_version=True, put_creates=True, decode=_decode_lease, validate=_validate_lease
     ),
@@ -167,5 +188,5 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("rbac.authorization.k8s.io", "rolebindings"): _RBAC,
     ("rbac.authorization.k8s.io", "roles"): _RBAC,
     ("scheduling.k8s.io", "priorityclasses"): BuiltIn(status=False, generation=True),
-    ("storage.k8s.io", "storageclasses"): BuiltIn(status=False),
+    ("storage.k8s.io", "storageclasses"): BuiltIn(delete_returns_object=True, status=False),
 }

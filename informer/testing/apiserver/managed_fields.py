@@ -59,7 +59,7 @@ _LIST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "volumeMounts": ("mountPath",),
     "volumes": ("name",),
 }
-_ATOMIC: Final = frozenset({"selector", "ownerReferences"})
+_ATOMIC: Final = frozenset({"selector", "nodeSelector", "ownerReferences", "involvedObject", "related", "roleRef"})
 
 
 class _Container:
@@ -153,8 +153,8 @@ class Ownership:
                     if not any((name,) in paths for paths in self._sets.values()):
                         del merged[name[2:]]
         self._take(live, merged, applying=manager, force=force)
-        # Since 1.21 or later, a manager that only joins the owners of what is there already gets no time.
-        if merged != live or (self.built_in and own != earlier):
+        # A manager that only joins the owners of what is there already gets no time.
+        if merged != live:
             self._times[manager] = now
         return merged
 
@@ -195,9 +195,7 @@ def _fields(obj: Object, *, built_in: bool, maps: bool) -> Iterator[tuple[Path, 
     for name, value in obj.items():
         if name == "metadata":
             for inner, part in value.items():
-                if part == {} and not built_in and not maps:
-                    yield ("f:metadata", f"f:{inner}"), _CONTAINER
-                elif inner not in _NOT_OWNED:
+                if inner not in _NOT_OWNED:
                     yield from _walk(part, ("f:metadata", f"f:{inner}"), typed=True, maps=maps)
         elif name not in ("kind", "apiVersion"):
             yield from _walk(value, (f"f:{name}",), typed=built_in, maps=maps)
@@ -205,7 +203,7 @@ def _fields(obj: Object, *, built_in: bool, maps: bool) -> Iterator[tuple[Path, 
 
 def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[Path, Any]]:
     name = path[-1][2:]
-    if typed and (value in ({}, []) or (value == "" and len(path) == 1 and maps)):
+    if typed and maps and (value in ({}, []) or (value == "" and len(path) == 1)):
         return  # typed objects are stored without it
     if isinstance(value, dict) and not (typed and name in _ATOMIC):
         # Of a custom resource, `spec` and its like have a schema, and what is below them has none.
@@ -213,7 +211,7 @@ def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[
             yield path, _CONTAINER
         for inner, part in value.items():
             yield from _walk(part, (*path, f"f:{inner}"), typed=typed, maps=maps)
-    elif typed and value and isinstance(value, list) and name in _LIST_KEYS:
+    elif typed and isinstance(value, list) and name in _LIST_KEYS:
         if maps:
             yield path, _CONTAINER
         for item in value:

@@ -1,6 +1,6 @@
 """The changes that the API server makes to an object before it stores it: uid, versions, generation, finalizers, status.
 
-The rules and the wording of refusals are those of Kubernetes 1.36 (custom resources) and 1.20 (built-in kinds).
+The rules and the wording of refusals are those of Kubernetes 1.34.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from attrs import Factory, define, field, frozen
 
@@ -24,6 +24,7 @@ from informer.testing.apiserver.managed_fields import BEFORE_FIRST_APPLY, Confli
 from informer.testing.apiserver.requests import RecordedRequest
 
 Object: TypeAlias = dict[str, Any]
+Propagation: TypeAlias = Literal["Foreground", "Background", "Orphan"]
 Validator: TypeAlias = Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]]
 """Checks a new state of an object; yields (field path, what is wrong with it)."""
 
@@ -36,6 +37,8 @@ _BAD_NAME: Final = (
 )
 _EMPTY: Final[tuple[Any, ...]] = ("", [], {}, None)
 """The values that Go leaves out of metadata."""
+_COLLECTOR_FINALIZERS: Final = {"Orphan": "orphan", "Foreground": "foregroundDeletion"}
+_NAMESPACES: Final = ("", "v1", "namespaces")
 _NOT_SPEC: Final = ("kind", "apiVersion", "metadata", "status")
 _SERVER_SET: Final = (
     "name",
@@ -99,9 +102,9 @@ class Served:
             raise api_errors.not_found(self.resource, key[1]) from None
 
     def stored(self, key: Key, version: int, obj: Mapping[str, Any]) -> Stored:
-        """An object with this version, as bytes."""
-        metadata = {name: value for name, value in obj["metadata"].items() if value not in _EMPTY}
-        obj = {**obj, "metadata": metadata | {"resourceVersion": str(version)}}
+        """An object with this version, as bytes; 0 for one that was never stored."""
+        metadata = obj["metadata"] | {"resourceVersion": str(version or "")}
+        obj = {**obj, "metadata": {name: value for name, value in metadata.items() if value not in _EMPTY}}
         if self.built_in is None:
             whole = encoding.encode_custom(self.api_version, self.kind, obj)
             item = whole
@@ -122,8 +125,6 @@ class Served:
     def bookmark(self, version: int, *, marked: bool = False) -> bytes:
         """The object of a BOOKMARK event; `marked` says that the initial events end here."""
         metadata: dict[str, Any] = {"resourceVersion": str(version)}
-        if self.built_in is not None:
-            metadata["creationTimestamp"] = None
         if marked:
             metadata["annotations"] = {"k8s.io/initial-events-end": "true"}
         if self.built_in is None:
@@ -138,13 +139,13 @@ class WriteOptions:
     Attributes:
         manager: who owns the changed fields from now on; empty for a test's own objects, which have no owner.
         subresource: `status`, or empty.
-        keep_status: write the status through the main path, which only a test can.
+        direct: the test itself writes, without HTTP. It may set the status through the main path.
         dry_run: check and answer, but store nothing.
     """
 
     manager: str = ""
     subresource: str = ""
-    keep_status: bool = False
+    direct: bool = False
     dry_run: bool = False
 
     def update_by(self, served: Served) -> Manager:
@@ -161,8 +162,10 @@ class Objects:
     """Creates, updates, patches and deletes objects as the API server would."""
 
     history: History
+    served: Mapping[tuple[str, str, str], Served]
     now: Callable[[], datetime]
     random: random.Random = field(factory=lambda: random.Random(0))  # names and uids repeat from run to run
+    finish_deletions: bool = True
 
     def create(
         self, served: Served, namespace: str, obj: Mapping[str, Any], options: WriteOptions, *, applied: bool = False
@@ -171,10 +174,12 @@ class Objects:
         new = encoding.copy(dict(obj))
         meta = new["metadata"] = dict(new.get("metadata") or {})
         name = meta.get("name") or ""
+        if not options.direct and self._is_terminating(namespace):
+            raise api_errors.namespace_terminating(served.resource, name or meta.get("generateName", ""), namespace)
         if not name and meta.get("generateName"):
             name = meta["generateName"] + "".join(self.random.choices("bcdfghjklmnpqrstvwxz2456789", k=5))
         self._check_new(served, namespace, name, meta)
-        if served.has_status and not options.keep_status:
+        if served.has_status and not options.direct:
             new.pop("status", None)
         meta["name"] = name
         if namespace:
@@ -202,14 +207,21 @@ class Objects:
 
     def update(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
         """PUT, of the object or of its status. Without a change, nothing is written and the version stays."""
+        uid, wanted = served.get(key).metadata.get("uid", ""), (obj.get("metadata") or {}).get("uid")
+        if wanted and wanted != uid:
+            why = f"Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}"
+            raise api_errors.conflict(served.resource, key[1], why)
+        return self._update(served, key, obj, options)
+
+    def _update(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
         old = served.get(key)
         before = old.copy()
-        self._check_update(served, old, before, dict(obj.get("metadata") or {}))
+        self._check_update(served, old, obj.get("metadata") or {}, options)
         new = self._replaced(served, before, obj, options)
+        self._decode(served, new)
         self._carry_over(served, before, new)
         self._check_finalizers(served, key[1], before, new)
         self._check_immutable(served, key[1], before, new)
-        self._decode(served, new)
         entries = _managed_fields(before, new, options)
         new["metadata"]["managedFields"] = entries
         if _content(served, new) == _content(served, before):
@@ -233,7 +245,7 @@ class Objects:
                 raise StatusError(422, "Invalid", message, details={}) from None
         else:
             after = patches.merge_patch(before, patch)
-        return self.update(served, key, after, options)
+        return self._update(served, key, after, options)
 
     def apply(
         self, served: Served, key: Key, body: Mapping[str, Any], options: WriteOptions, *, force: bool
@@ -258,7 +270,7 @@ class Objects:
             return True, self.create(served, key[0], config, options, applied=True)
         old = served.get(key)
         before = old.copy()
-        self._check_update(served, old, before, meta)
+        self._check_update(served, old, meta, options)
         owners = Ownership.read(before["metadata"].get("managedFields") or [], built_in=served.built_in is not None)
         if not before["metadata"].get("managedFields"):
             first = Manager(BEFORE_FIRST_APPLY, "Update", served.api_version, options.subresource)
@@ -275,10 +287,10 @@ class Objects:
             if served.built_in is None and name in merged and merged[name] is None:
                 raise api_errors.null_object(served.resource, key[1], served.kind, name)
         new = self._replaced(served, before, merged, options)
+        self._decode(served, new)
         self._carry_over(served, before, new)
         self._check_finalizers(served, key[1], before, new)
         self._check_immutable(served, key[1], before, new)
-        self._decode(served, new)
         new["metadata"]["managedFields"] = owners.entries()
         if _content(served, new) == _content(served, before):
             return False, old
@@ -292,7 +304,7 @@ class Objects:
             rest = {name: value for name, value in before.items() if name != "status"}
             return {**rest, "metadata": dict(before["metadata"]), **status}
         new: Object = encoding.copy({**obj, "metadata": dict(obj.get("metadata") or {})})
-        if served.has_status and not options.keep_status:
+        if served.has_status and not options.direct:
             new.pop("status", None)
             new |= {"status": before["status"]} if "status" in before else {}
         return new
@@ -304,21 +316,39 @@ class Objects:
         return self._put(served, key, new, dry_run=options.dry_run)
 
     def delete(
-        self, served: Served, key: Key, *, preconditions: Mapping[str, str] | None = None, dry_run: bool = False
-    ) -> Stored | None:
-        """DELETE. Returns the object while finalizers hold it, None when it is gone."""
+        self,
+        served: Served,
+        key: Key,
+        *,
+        propagation: Propagation | None = None,
+        preconditions: Mapping[str, str] | None = None,
+        dry_run: bool = False,
+    ) -> tuple[bool, Stored]:
+        """DELETE; the first value says whether the object went at once, the second is its state then."""
         old = served.get(key)
         self._check_preconditions(served, old, preconditions or {})
-        if not old.metadata.get("finalizers"):
-            self._remove(served, key, old.tree, dry_run=dry_run)
-            return None
-        if old.metadata.get("deletionTimestamp"):
-            return old
+        finalizers = had = old.metadata.get("finalizers") or []
+        added = []
+        if propagation and (served.built_in is None or served.built_in.collected):
+            wanted = _COLLECTOR_FINALIZERS.get(propagation)
+            finalizers = [name for name in had if name == wanted or name not in _COLLECTOR_FINALIZERS.values()]
+            added = [wanted] if wanted and wanted not in had else []
+        if not finalizers and not added:
+            return True, self._remove(served, key, old.tree, dry_run=dry_run)
         new = old.copy()
-        new["metadata"] |= {"deletionTimestamp": self._timestamp(), "deletionGracePeriodSeconds": 0}
-        if served.counts_generations:
-            new["metadata"]["generation"] = new["metadata"].get("generation", 0) + 1
-        return self._put(served, key, new, dry_run=dry_run)
+        meta = new["metadata"]
+        meta["finalizers"] = [*finalizers, *added]
+        if not meta.get("deletionTimestamp"):
+            meta |= {"deletionTimestamp": self._timestamp(), "deletionGracePeriodSeconds": 0}
+            if served.counts_generations:
+                meta["generation"] = meta.get("generation", 0) + 1
+            if served is self.served.get(_NAMESPACES):
+                new["status"] = new.get("status", {}) | {"phase": "Terminating"}
+        marked = old if new == old.tree else self._put(served, key, new, dry_run=dry_run)
+        if added and self.finish_deletions:  # no garbage collector would ever remove its finalizer
+            meta["finalizers"] = finalizers
+            (self._put if finalizers else self._remove)(served, key, new, dry_run=dry_run)
+        return False, marked
 
     def remove(self, served: Served, key: Key) -> None:
         """Delete an object at once, finalizers or not."""
@@ -333,12 +363,18 @@ class Objects:
 
         return self.history.put(served.table, key, make)
 
+    def _is_terminating(self, namespace: str) -> bool:
+        namespaces = self.served.get(_NAMESPACES)
+        found = namespaces.table.objects.get(("", namespace)) if namespaces else None
+        return found is not None and (found.tree.get("status") or {}).get("phase") == "Terminating"
+
     def _timestamp(self) -> str:
         return self.now().strftime("%Y-%m-%dT%H:%M:%SZ")
 
     def _put(self, served: Served, key: Key, new: Mapping[str, Any], *, dry_run: bool) -> Stored:
         if dry_run:
-            return served.stored(key, self.history.version, new)
+            old = served.table.objects.get(key)
+            return served.stored(key, old.version if old else 0, new)
         return self.history.put(served.table, key, lambda version: served.stored(key, version, new))
 
     def _remove(self, served: Served, key: Key, new: Mapping[str, Any], *, dry_run: bool) -> Stored:
@@ -380,14 +416,15 @@ class Objects:
                 message = f"the {what} of the object ({given}) does not match the {url} ({wanted})"
                 raise api_errors.bad_request(message)
 
-    def _check_update(self, served: Served, old: Stored, before: Mapping[str, Any], meta: Mapping[str, Any]) -> None:
-        name, uid = old.key[1], before["metadata"].get("uid", "")
+    def _check_update(self, served: Served, old: Stored, meta: Mapping[str, Any], options: WriteOptions) -> None:
         self.check_key(old.key, meta)
-        if meta.get("uid", uid) not in ("", uid):
-            why = f"Precondition failed: UID in precondition: {meta['uid']}, UID in object meta: {uid}"
-            raise api_errors.conflict(served.resource, name, why)
-        if meta.get("resourceVersion") and meta["resourceVersion"] != before["metadata"].get("resourceVersion"):
-            raise api_errors.conflict(served.resource, name)
+        if meta.get("resourceVersion") and meta["resourceVersion"] != old.metadata.get("resourceVersion"):
+            raise api_errors.conflict(served.resource, old.key[1])
+        if options.subresource and served.built_in is None:
+            return  # the status of a custom resource is written without a look at the rest, uid included
+        if meta.get("uid") and meta["uid"] != old.metadata.get("uid"):
+            fault = ("metadata.uid", "Invalid value", f"{json.dumps(meta['uid'])}: field is immutable")
+            raise api_errors.invalid(served.resource, old.key[1], served.kind, [fault])
 
     @staticmethod
     def _check_preconditions(served: Served, old: Stored, preconditions: Mapping[str, str]) -> None:
@@ -471,5 +508,8 @@ def _content(served: Served, obj: Object) -> Object:
         for name, value in obj["metadata"].items()
         if name != "resourceVersion" and value not in ([], {}, None)
     }
+    meta["managedFields"] = sorted(
+        encoding.encode(entry | {"time": None}, sort=True) for entry in meta.get("managedFields", ())
+    )
     rest = obj if served.built_in is None else encoding.without_empty_maps(obj)
     return {**rest, "metadata": meta, "kind": None, "apiVersion": None}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, get_args
 
 from attrs import define
 
@@ -12,8 +12,9 @@ from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import copy, decode, encode
 from informer.testing.apiserver.exchange import Exchange
+from informer.testing.apiserver.history import Key, Stored
 from informer.testing.apiserver.lists import list_page, selection
-from informer.testing.apiserver.objects import Objects, Served, WriteOptions
+from informer.testing.apiserver.objects import Objects, Propagation, Served, WriteOptions
 from informer.testing.apiserver.requests import RecordedRequest
 
 _PATCHES = ("application/json-patch+json", "application/merge-patch+json")
@@ -46,7 +47,7 @@ class Verbs:
             case "patch" if request.name:
                 await exchange.answer_json(*self._patch(request, served))
             case "delete" if not request.subresource:
-                await exchange.answer_json(200, self._delete(request, served))
+                await exchange.answer_json(*self._delete(request, served))
             case "deletecollection":
                 await exchange.answer_json(200, self._delete_collection(request, served))
             case _:
@@ -65,7 +66,7 @@ class Verbs:
             return 201, self.objects.create_by_put(served, key, obj, _options(request)).whole
         served.get(key)
         if served.needs_version and not (obj.get("metadata") or {}).get("resourceVersion"):
-            text = f"{'0x0' if served.built_in else '0'}: must be specified for an update"
+            text = "0: must be specified for an update"
             fault = ("metadata.resourceVersion", "Invalid value", text)
             raise api_errors.invalid(served.resource, request.name, served.resource.plural, [fault])
         return 200, self.objects.update(served, key, obj, _options(request)).whole
@@ -105,21 +106,31 @@ class Verbs:
         created, stored = self.objects.apply(served, key, config, _options(request), force=request.flag("force"))
         return (201 if created else 200), stored.whole
 
-    def _delete(self, request: RecordedRequest, served: Served) -> bytes:
-        key, options = (request.namespace, request.name), _delete_options(request)
-        uid = served.get(key).metadata.get("uid", "")
-        dry_run = _dry_run(request) or bool(options.get("dryRun"))
-        left = self.objects.delete(served, key, preconditions=options.get("preconditions"), dry_run=dry_run)
-        if left is not None:
-            return left.whole
-        return encode(api_errors.success(api_errors.details(served.resource, request.name, uid=uid)))
+    def _delete(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
+        options = _delete_options(request)
+        gone, last = self._delete_one(served, (request.namespace, request.name), options)
+        if not gone:
+            return (202 if options.get("orphanDependents") is False else 200), last.whole
+        if served.built_in and served.built_in.delete_returns_object:
+            return 200, last.whole
+        details = api_errors.details(served.resource, request.name, uid=last.metadata.get("uid", ""))
+        return 200, encode(api_errors.success(details))
+
+    def _delete_one(self, served: Served, key: Key, options: Mapping[str, Any]) -> tuple[bool, Stored]:
+        return self.objects.delete(
+            served,
+            key,
+            propagation=_propagation(options),
+            preconditions=options.get("preconditions"),
+            dry_run=bool(options.get("dryRun")),
+        )
 
     def _delete_collection(self, request: RecordedRequest, served: Served) -> bytes:
         selected = selection(served, request)
         page = list_page(self.objects.history, served, request)
         for key, stored in sorted(served.table.objects.items()):
             if selected(stored):
-                self.objects.delete(served, key, dry_run=_dry_run(request))
+                self._delete_one(served, key, _delete_options(request))
         return page
 
 
@@ -170,7 +181,24 @@ def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
 
 
 def _delete_options(request: RecordedRequest) -> Mapping[str, Any]:
-    options = _json(request.body, "error decoding DeleteOptions") if request.body else {}
+    """The options in the body. Those in the URL count only when there is no body, `dryRun` too."""
+    if not request.body:
+        orphan = request.flag("orphanDependents") if "orphanDependents" in request.query else None
+        return {**request.query, "orphanDependents": orphan}
+    options = _json(request.body, "error decoding DeleteOptions")
     if not isinstance(options, dict):
         raise api_errors.bad_request("error decoding DeleteOptions: it is no JSON object")
     return options
+
+
+def _propagation(options: Mapping[str, Any]) -> Propagation | None:
+    policy: Propagation | None = options.get("propagationPolicy")
+    if (orphan := options.get("orphanDependents")) is not None:
+        if policy is not None:
+            text = f'"{policy}": orphanDependents and deletionPropagation cannot be both set'
+            raise api_errors.invalid_propagation("Invalid value", text)
+        return "Orphan" if orphan else "Background"
+    if policy not in (None, *get_args(Propagation)):
+        text = f'"{policy}": supported values: "Foreground", "Background", "Orphan", "nil"'
+        raise api_errors.invalid_propagation("Unsupported value", text)
+    return policy
