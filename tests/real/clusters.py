@@ -1,4 +1,4 @@
-"""One real API server as the tests in this directory use it: plain requests, throw-away resources, stop and start."""
+"""One real API server as the tests in this directory use it: plain requests, throw-away resources and kubectl."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import fcntl
 import json
 import os
 import shlex
-import signal
 import subprocess
 import tempfile
 import uuid
@@ -15,11 +14,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Set
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import pytest
 import yaml
-from attrs import define, field, frozen
+from attrs import define, field
 from kubernetes_asyncio.client import ApiClient, ApiException
 
 from informer import Resource
@@ -57,6 +55,16 @@ def shared_files() -> Path:
     if not named:
         pytest.skip("INFORMER_TEST_SHARED names no directory with the published CRD and the realapi script")
     return Path(named).resolve()
+
+
+def token_of(kubeconfig: Path) -> str:
+    """The token in a kubeconfig from `Cluster.account`."""
+    return str(yaml.safe_load(kubeconfig.read_text())["users"][0]["user"]["token"])
+
+
+def may_read(resource: Resource) -> dict[str, Any]:
+    """The RBAC rule that an informer needs."""
+    return {"apiGroups": [resource.group], "resources": [resource.plural], "verbs": ["list", "watch"]}
 
 
 async def wait_until(ask: Callable[[], Awaitable[bool]]) -> None:
@@ -283,12 +291,7 @@ class Cluster:
             if error.status != 404:
                 raise
             crd = yaml.load(published.read_text(), Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
-            try:
-                await self.install(crd, NODEPOOLS)
-            except ApiException as refusal:
-                if refusal.status != 422:
-                    raise
-                await self.install(_without_empty_defaults(crd), NODEPOOLS)
+            await self.install(crd, NODEPOOLS)
         return NODEPOOLS
 
     async def install(self, crd: Mapping[str, Any], resource: Resource) -> None:
@@ -312,8 +315,21 @@ class Cluster:
         async def named() -> bool:
             return resource.group in {one["name"] for one in (await self.request("GET", "/apis"))["groups"]}
 
+        async def aggregated() -> bool:  # the document that kubectl reads
+            accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json"
+            text = await self._send("GET", "/apis", header_params={"Accept": accept})
+            groups = json.loads(text).get("items")
+            return groups is None or any(
+                one["resource"] == resource.plural
+                for group in groups
+                if group["metadata"]["name"] == resource.group
+                for version in group["versions"]
+                for one in version.get("resources", ())
+            )
+
         if self.serves_core:  # the other one keeps no list of groups
             await wait_until(named)
+            await wait_until(aggregated)
 
     async def _answers(self, path: str, not_ready: Set[int] = _NOT_READY) -> None:
         async with asyncio.timeout(GIVE_UP_SECONDS):
@@ -343,27 +359,6 @@ class Cluster:
                     return
                 await asyncio.sleep(0.1)
 
-    @asynccontextmanager
-    async def granted(self, role: Mapping[str, Any]) -> AsyncIterator[None]:
-        """The client of `viewer-token` may do what a ClusterRole allows, inside the block."""
-        name = role["metadata"]["name"]
-        binding = {
-            "metadata": {"name": name},
-            "roleRef": {"apiGroup": _RBAC, "kind": "ClusterRole", "name": name},
-            "subjects": [{"apiGroup": _RBAC, "kind": "User", "name": "viewer"}],
-        }
-        roles = (Resource(_RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False), role)
-        bindings = (Resource(_RBAC, "v1", "clusterrolebindings", kind="ClusterRoleBinding", namespaced=False), binding)
-        for resource, obj in (roles, bindings):
-            await self.create(resource, obj)
-        try:
-            await self.authorized("viewer", role["rules"][-1])
-            yield
-        finally:
-            for resource, _ in (bindings, roles):
-                await self.delete(resource, name)
-            await self.authorized("viewer", role["rules"][-1], allowed=False)
-
     async def authorized(self, user: str, rule: Mapping[str, Any], *, allowed: bool = True) -> None:
         """Wait until the server has taken up that a user may do, or may no longer do, what a rule of a role says."""
         group, resource, verb = (rule[name][0] for name in ("apiGroups", "resources", "verbs"))
@@ -381,18 +376,6 @@ class Cluster:
 
         await wait_until(taken_up)
 
-    # ------------------------------------------------------------------ trouble
-
-    def realapi(self) -> RealApi:
-        """Stop, start and compact this server; skips the test when it is not one of the realapi script."""
-        directory = self.kubeconfig.parent
-        script = shared_files() / "realapi" / "realapi"
-        if not (directory / "etcd.port").exists():
-            pytest.skip(f"{directory} is no realapi directory: that server can be neither stopped nor compacted")
-        if not script.exists():
-            pytest.skip(f"{script} is not there")
-        return RealApi(script, directory, "core" if self.serves_core else "crd")
-
 
 @asynccontextmanager
 async def cluster_of(kubeconfig: Path, *, core: bool, package: str) -> AsyncIterator[Cluster]:
@@ -405,77 +388,6 @@ async def cluster_of(kubeconfig: Path, *, core: bool, package: str) -> AsyncIter
         await made.close()
 
 
-@frozen
-class RealApi:
-    """The start script of one server. `flags`: further ones, for the next start."""
-
-    script: Path
-    directory: Path
-    kind: str
-    flags: str = ""
-    controllers: bool = True
-
-    async def compact(self) -> None:
-        """Forget every version but the newest, so that old watches and continue tokens get 410."""
-        await self._run("compact")
-
-    def kill(self, *others: str) -> None:
-        """API server and etcd at once, as when the machine dies. Told to stop, they would wait ten seconds for open watches."""
-        for process in (*others, "apiserver", "etcd"):
-            file = self.directory / f"{process}.pid"
-            if file.exists():
-                with suppress(ProcessLookupError):
-                    os.kill(int(file.read_text()), signal.SIGKILL)
-                file.unlink()  # the script asks whether the process is there, and nobody may have reaped it yet
-
-    async def start(self) -> None:
-        """Start again on the same ports, with the same data. The script gives up after a minute, which may not be enough."""
-        try:
-            await self._run("start", self.kind)
-        except AssertionError:
-            await self._run("start", self.kind)
-
-    @asynccontextmanager
-    async def down(self) -> AsyncIterator[None]:
-        """There is no server inside the block, and it runs again after it."""
-        self.kill()
-        try:
-            yield
-        finally:
-            await self.start()
-
-    async def _run(self, *verb: str) -> None:
-        server = yaml.safe_load((self.directory / "kubeconfig").read_text())["clusters"][0]["cluster"]["server"]
-        settings = {
-            "API_PORT": str(urlsplit(server).port),
-            "ETCD_PORT": (self.directory / "etcd.port").read_text().strip(),
-            "CONTROLLERS": "on" if self.controllers else "off",
-        }
-        if self.flags:
-            settings["SERVER_FLAGS"] = self.flags
-        command = [str(self.script), *verb, str(self.directory)]
-        done = await asyncio.to_thread(
-            subprocess.run,
-            command,
-            env={**os.environ, **settings},
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=GIVE_UP_SECONDS,
-            check=False,
-        )
-        assert done.returncode == 0, f"{' '.join(command)} failed: {done.stderr}"
-
-
 def _widget_schema(schema: Mapping[str, Any] | None) -> dict[str, Any]:
     anything = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     return {"type": "object", "properties": {"spec": schema or anything, "status": anything}}
-
-
-def _without_empty_defaults(schema: Any) -> Any:
-    """Servers before 1.22 read `default: ""` as null and then refuse it as no string."""
-    if isinstance(schema, list):
-        return [_without_empty_defaults(part) for part in schema]
-    if isinstance(schema, dict):
-        return {name: _without_empty_defaults(part) for name, part in schema.items() if (name, part) != ("default", "")}
-    return schema

@@ -107,7 +107,7 @@ def serves_core(kubeconfig: Path) -> bool:
 
 @pytest.fixture
 async def cluster(kubeconfig: Path, serves_core: bool, package: str) -> AsyncIterator[Cluster]:
-    """Each server in turn."""
+    """Each server in turn: for what must work with every version of Kubernetes."""
     async with cluster_of(kubeconfig, core=serves_core, package=package) as made:
         yield made
 

@@ -10,21 +10,84 @@ import random
 import shutil
 import signal
 import socket
+import subprocess
 import tempfile
 import uuid
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
-from attrs import define, evolve
+from attrs import define, evolve, frozen
 
 from informer import ApiListerWatcher, ListOptions, Resource
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster, RealApi, cluster_of, shared_files
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, cluster_of, shared_files
 
 OBJECTS_PER_WRITE = 100
 """etcd takes 128 operations in one transaction."""
+
+
+@frozen
+class RealApi:
+    """The start script of one server. `flags`: further ones, for the next start."""
+
+    script: Path
+    directory: Path
+    kind: str
+    port: int
+    flags: str = ""
+    controllers: bool = True
+
+    async def compact(self) -> None:
+        """Forget every version but the newest, so that old watches and continue tokens get 410."""
+        await self._run("compact")
+
+    def kill(self, *others: str) -> None:
+        """API server and etcd at once, as when the machine dies. Told to stop, they would wait ten seconds for open watches."""
+        for process in (*others, "apiserver", "etcd"):
+            file = self.directory / f"{process}.pid"
+            if file.exists():
+                with suppress(ProcessLookupError):
+                    os.kill(int(file.read_text()), signal.SIGKILL)
+                file.unlink()  # the script asks whether the process is there, and nobody may have reaped it yet
+
+    async def start(self) -> None:
+        """Start again on the same ports, with the same data. The script gives up after a minute, which may not be enough."""
+        try:
+            await self._run("start", self.kind)
+        except AssertionError:
+            await self._run("start", self.kind)
+
+    @asynccontextmanager
+    async def down(self) -> AsyncIterator[None]:
+        """There is no server inside the block, and it runs again after it."""
+        self.kill()
+        try:
+            yield
+        finally:
+            await self.start()
+
+    async def _run(self, *verb: str) -> None:
+        settings = {
+            "API_PORT": str(self.port),
+            "ETCD_PORT": str(self.port + 1),
+            "CONTROLLERS": "on" if self.controllers else "off",
+        }
+        if self.flags:
+            settings["SERVER_FLAGS"] = self.flags
+        command = [str(self.script), *verb, str(self.directory)]
+        done = await asyncio.to_thread(
+            subprocess.run,
+            command,
+            env={**os.environ, **settings},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=GIVE_UP_SECONDS,
+            check=False,
+        )
+        assert done.returncode == 0, f"{' '.join(command)} failed: {done.stderr}"
 
 
 @define(eq=False)
@@ -115,17 +178,24 @@ def _plain(text: str) -> str:
     return base64.b64decode(text).decode()
 
 
-def _free_ports() -> tuple[int, int]:
-    """For the server, and the first of two for etcd; not from the range that outgoing connections take while it is down."""
+@contextmanager
+def _reserved_ports() -> Iterator[int]:
+    """The first of three free ports, below those of outgoing connections.
+
+    A fourth stays bound, so that a parallel test does not take the three while their server is down.
+    """
     while True:
         port = random.randrange(20000, 30000, 4)
-        with socket.socket() as first, socket.socket() as second, socket.socket() as third:
+        with socket.socket() as reservation:
             try:
-                for number, one in enumerate((first, second, third)):
-                    one.bind(("127.0.0.1", port + number))
+                reservation.bind(("127.0.0.1", port + 3))
+                for number in range(3):
+                    with socket.socket() as probe:
+                        probe.bind(("127.0.0.1", port + number))
             except OSError:
                 continue
-        return port, port + 1
+            yield port
+            return
 
 
 @contextmanager
@@ -138,17 +208,13 @@ def own_server(kind: str, flags: str = "", *, controllers: bool = True) -> Itera
         controllers: whether a "cluster" has more than its API server.
     """
     script = shared_files() / "realapi" / "realapi"
-    api_port, etcd_port = _free_ports()
-    directory = Path(tempfile.mkdtemp(prefix="informer-test-"))
-    # The ports are read from where the script leaves them.
-    (directory / "etcd.port").write_text(str(etcd_port))
-    (directory / "kubeconfig").write_text(
-        json.dumps({"clusters": [{"cluster": {"server": f"https://127.0.0.1:{api_port}"}}]})
-    )
-    server = OwnServer(RealApi(script, directory, kind, flags, controllers))
-    try:
-        asyncio.run(server.start())
-        yield server
-    finally:
-        server.api.kill("kubelet", "scheduler", "controllers")
-        shutil.rmtree(directory, ignore_errors=True)
+    with (
+        _reserved_ports() as port,
+        tempfile.TemporaryDirectory(prefix="informer-test-", ignore_cleanup_errors=True) as directory,
+    ):
+        server = OwnServer(RealApi(script, Path(directory), kind, port, flags, controllers))
+        try:
+            asyncio.run(server.start())
+            yield server
+        finally:
+            server.api.kill("kubelet", "scheduler", "controllers")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import uuid
 from collections.abc import AsyncIterator, Iterator
@@ -36,19 +35,17 @@ RBAC = "rbac.authorization.k8s.io"
 ROLES = Resource(RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False)
 BINDINGS = Resource(RBAC, "v1", "clusterrolebindings", kind="ClusterRoleBinding", namespaced=False)
 FLOW = "flowcontrol.apiserver.k8s.io"
-LEVELS = Resource(FLOW, "v1beta1", "prioritylevelconfigurations", kind="PriorityLevelConfiguration", namespaced=False)
-SCHEMAS = Resource(FLOW, "v1beta1", "flowschemas", kind="FlowSchema", namespaced=False)
+LEVELS = Resource(FLOW, "v1", "prioritylevelconfigurations", kind="PriorityLevelConfiguration", namespaced=False)
+SCHEMAS = Resource(FLOW, "v1", "flowschemas", kind="FlowSchema", namespaced=False)
 VIEWER = {"kind": "User", "name": "viewer", "apiGroup": RBAC}
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[OwnServer]:
     """A server with core/v1, whose tokens and certificates the tests change."""
-    if not os.environ.get("INFORMER_TEST_SHARED"):
-        pytest.skip("INFORMER_TEST_SHARED names no directory with the realapi script")
     # So few that the smallest share of them is one request at a time.
     flags = "--max-requests-inflight=20 --max-mutating-requests-inflight=10"
-    with own_server("core", flags) as made:
+    with own_server("cluster", flags, controllers=False) as made:
         yield made
 
 
@@ -87,6 +84,7 @@ async def put(cluster: Cluster, widgets: Resource, namespace: str, *names: str) 
         await cluster.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": {}})
 
 
+@pytest.mark.one_client
 async def test_permission_withdrawn_and_granted(cluster: Cluster) -> None:
     """When a role is withdrawn and granted again, health should name the refusal, the store stay, and no LIST be needed."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
@@ -179,7 +177,7 @@ def narrow(name: str) -> tuple[dict[str, Any], dict[str, Any]]:
 
     The name must be new: a level that is deleted lives on until its last request has ended, and so would count those of another test.
     """
-    limited = {"assuredConcurrencyShares": 1, "limitResponse": {"type": "Reject"}}
+    limited = {"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"}}
     resources = {"verbs": ["list"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": True}
     rule = {"subjects": [{"kind": "User", "user": {"name": "viewer"}}], "resourceRules": [resources]}
     level = {"metadata": {"name": name}, "spec": {"type": "Limited", "limited": limited}}

@@ -67,14 +67,14 @@ def authority_of(cluster: Cluster, directory: Path) -> Authority:
     return Authority(root, directory)
 
 
-async def test_a_certificate_that_expires(cluster: Cluster, package: str, tmp_path: Path) -> None:
+async def test_a_certificate_that_expires(core: Cluster, package: str, tmp_path: Path) -> None:
     """When a certificate expires under running informers, who renews after a 401 should go on, and who does not say so, keep
     what it knows, and go on once the client was renewed: from the last version, without another LIST.
     """
-    widgets, namespace = await cluster.widgets(), await cluster.namespace()
+    widgets, namespace = await core.widgets(), await core.namespace()
     for name in ("a", "b"):
-        await cluster.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": {}})
-    authority, home = authority_of(cluster, tmp_path / "authority"), Home.make(tmp_path / "home", cluster)
+        await core.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": {}})
+    authority, home = authority_of(core, tmp_path / "authority"), Home.make(tmp_path / "home", core)
     second = authority.issue("second", subject="/O=system:masters")
     outlet = Outlet()
     for life in LIVES:
@@ -99,13 +99,13 @@ async def test_a_certificate_that_expires(cluster: Cluster, package: str, tmp_pa
                         continue
                     await left_behind.failing("401 Unauthorized: watch widgets")
                     await until(lambda fresh=fresh: fresh.statuses[401])  # its watch may have begun a little later
-                    await cluster.create(widgets, {"metadata": {"name": "c", "namespace": namespace}, "spec": {}})
-                    await seen.in_step(cluster.client)
+                    await core.create(widgets, {"metadata": {"name": "c", "namespace": namespace}, "spec": {}})
+                    await seen.in_step(core.client)
                     assert fresh.statuses[401] == 1
                     outlet.take(left_behind.informer.health)
                     assert {obj.name for obj in left_behind.informer.lister.list()} == {"a", "b"}, "still to be read"
                     await home.renewing(other, package)()
-                    await left_behind.in_step(cluster.client)
+                    await left_behind.in_step(core.client)
                     assert left_behind.states[-3:] == ["live", "failing", "live"]
                     assert (fresh.verbs["list"], stale.verbs["list"]) == (1, 1)
         break
@@ -116,15 +116,15 @@ async def test_a_certificate_that_expires(cluster: Cluster, package: str, tmp_pa
     assert any("401 Unauthorized" in text and "in a row" in text and "\n" not in text for text in outlet.texts)
 
 
-async def test_an_unknown_authority(cluster: Cluster, package: str, tmp_path: Path) -> None:
+async def test_an_unknown_authority(core: Cluster, package: str, tmp_path: Path) -> None:
     """When a certificate is of an authority that the server does not know, it should be a 401, and not a broken connection."""
-    widgets, home = await cluster.widgets(), Home.make(tmp_path / "home", cluster)
+    widgets, home = await core.widgets(), Home.make(tmp_path / "home", core)
     home.install(await asyncio.to_thread(lambda: Authority.create(tmp_path / "unknown").issue("nobody")))
     async with await open_configured(package, str(home.kubeconfig)) as api:
         counted = Counting(api)
         async with followed(ApiListerWatcher(counted, widgets), counted, synced=False) as seen:
             with pytest.raises(SyncError, match="401 Unauthorized"):
                 await seen.informer.wait_for_sync()
-            home.install(authority_of(cluster, tmp_path / "authority").issue("known", subject="/O=system:masters"))
+            home.install(authority_of(core, tmp_path / "authority").issue("known", subject="/O=system:masters"))
             await home.renewing(api, package)()
-            await seen.in_step(cluster.client)
+            await seen.in_step(core.client)

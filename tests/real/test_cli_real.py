@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import sys
 from pathlib import Path
 
 import pytest
+import yaml
 from attrs import frozen
 
+from informer import Resource
 from informer.cli.errors import CommandError
 from informer.cli.main import execute
 from informer.cli.parser import parse
 from informer.cli.resource_names import resolve
-from tests import patches
-from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster
+from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, may_read, token_of
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
@@ -28,9 +28,9 @@ class Outcome:
     err: str
 
 
-async def run(cluster: Cluster, capsys: pytest.CaptureFixture[str], *arguments: str) -> Outcome:
+async def run(kubeconfig: Path, capsys: pytest.CaptureFixture[str], *arguments: str) -> Outcome:
     capsys.readouterr()
-    code = await execute(parse([*arguments, "--kubeconfig", str(cluster.kubeconfig)]))
+    code = await execute(parse([*arguments, "--kubeconfig", str(kubeconfig)]))
     found = capsys.readouterr()
     return Outcome(code, found.out, found.err)
 
@@ -68,79 +68,82 @@ async def test_names_of_built_in_kinds(core: Cluster) -> None:
         "deploy": "deployments.v1.apps",
         "events": "events.v1",
     }
-    expected |= {"deployments.apps": "deployments.v1.apps", "pdb": "poddisruptionbudgets.v1beta1.policy"}
+    expected |= {"deployments.apps": "deployments.v1.apps", "pdb": "poddisruptionbudgets.v1.policy"}
     for name, full in expected.items():
         assert str(await resolve(core.client, name)) == full
+
+
+async def test_a_name_of_two_kinds(old: Cluster) -> None:
+    """When an old server has a kind in two groups, its short name should be refused with both full names."""
     with pytest.raises(
         CommandError, match="may be any of ingresses.v1.networking.k8s.io, ingresses.v1beta1.extensions"
     ):
-        await resolve(core.client, "ing")
+        await resolve(old.client, "ing")
 
 
-async def test_scan(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a real cluster holds a bad object, the scan should find it, and its command should mend it."""
-    resource = await cluster.widgets()
-    await cluster.discovered(resource)
-    namespace = await cluster.namespace()
+async def test_scan(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    """When a real cluster holds a bad object, the scan should find it, and its command should fix it."""
+    resource = await core.widgets()
+    await core.discovered(resource)
+    namespace = await core.namespace()
     for name, timeout in (("good", "10m"), ("bad", "1")):
         spec = {"drainTimeout": timeout, "size": 5}
-        await cluster.create(resource, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})
+        await core.create(resource, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})
     arguments = ("scan", str(resource), "-n", namespace, "--check", "duration:spec.drainTimeout", "-o", "json")
-    found = await run(cluster, capsys, *arguments)
+    found = await run(core.kubeconfig, capsys, *arguments)
     assert (found.code, found.err) == (1, "")
     (bad,) = json.loads(found.out)["bad"]
-    words = shlex.split(patches.fill(bad["commands"][0], "10m"))
-    await cluster.patch(resource, words[3], json.loads(words[words.index("-p") + 1]), namespace=namespace)
-    found = await run(cluster, capsys, *arguments)
+    await core.shell(f"VALUE=10m; {bad['commands'][0]}")
+    found = await run(core.kubeconfig, capsys, *arguments)
     assert (found.code, json.loads(found.out)["checked"]) == (0, 2)
 
 
-async def test_scan_of_node_pools(crd: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_scan_of_node_pools(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     """When the published NodePool CRD is in the cluster, its schema should be usable as it is, and rules be made for it."""
     pytest.importorskip("jsonschema")
-    await crd.discovered(await crd.nodepools())
+    await core.discovered(await core.nodepools())
     arguments = ("scan", "nodepools.hypershift.openshift.io", "-A", "--check", "duration:spec.nodeDrainTimeout")
-    found = await run(crd, capsys, *arguments, "--crd-schema")
+    found = await run(core.kubeconfig, capsys, *arguments, "--crd-schema")
     assert found.code == 0
     assert "CEL rules (x-kubernetes-validations)" in found.err
-    found = await run(crd, capsys, *arguments, "--print-rules")
+    found = await run(core.kubeconfig, capsys, *arguments, "--print-rules")
     assert found.code == 0
     command = next(line for line in found.out.splitlines() if "kubectl patch crd" in line)
-    words = shlex.split(command.lstrip("# "))
-    patched = await crd.patch(CRDS, words[3], json.loads(words[words.index("-p") + 1]))
-    assert patched["metadata"]["name"] == "nodepools.hypershift.openshift.io"
+    assert "nodepools.hypershift.openshift.io patched\n" in await core.shell(command.lstrip("# "))
 
 
 async def test_credentials(core: Cluster, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """When the user has a token, no rights, or an exec plugin, that is what the server should see."""
-    assert (await run(core, capsys, "scan", "pods", "--context", "admin-token")).code == 0
-    refused = await run(core, capsys, "scan", "pods", "-A", "--context", "viewer-token")
+    reader = await core.account(may_read(Resource.parse("pods.v1")))
+    assert (await run(reader, capsys, "scan", "pods")).code == 0
+    refused = await run(await core.account(), capsys, "scan", "pods", "-A")
     assert refused.code == 2
     assert refused.err.startswith("error: 403 Forbidden: list pods.v1: ")
     assert refused.err.count("\n") == 1
-    import yaml
 
     content = yaml.safe_load(core.kubeconfig.read_text())
     version = "client.authentication.k8s.io/v1"
-    answer = {"apiVersion": version, "kind": "ExecCredential", "status": {"token": "admin-token"}}
+    answer = {"apiVersion": version, "kind": "ExecCredential", "status": {"token": token_of(reader)}}
     script = f"print({json.dumps(json.dumps(answer))})"
     content["users"].append(
         {"name": "plugin", "user": {"exec": {"apiVersion": version, "command": sys.executable, "args": ["-c", script]}}}
     )
-    content["contexts"].append({"name": "plugin", "context": {"cluster": "real", "user": "plugin"}})
+    content["contexts"].append(
+        {"name": "plugin", "context": {"cluster": content["clusters"][0]["name"], "user": "plugin"}}
+    )
     file = tmp_path / "kubeconfig"
     file.write_text(yaml.safe_dump(content))
     capsys.readouterr()
     assert await execute(parse(["scan", "po", "--kubeconfig", str(file), "--context", "plugin"])) == 0
 
 
-async def test_watch(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_watch(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     """When a real cluster changes, the watch should say so line by line."""
-    resource = await cluster.widgets()
-    await cluster.discovered(resource)
-    namespace = await cluster.namespace()
+    resource = await core.widgets()
+    await core.discovered(resource)
+    namespace = await core.namespace()
     arguments = ["watch", str(resource), "-n", namespace, "--check", "duration:spec.drainTimeout"]
-    task = asyncio.create_task(execute(parse([*arguments, "--kubeconfig", str(cluster.kubeconfig)])))
+    task = asyncio.create_task(execute(parse([*arguments, "--kubeconfig", str(core.kubeconfig)])))
     seen = ""
 
     async def until(text: str) -> None:
@@ -153,13 +156,13 @@ async def test_watch(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> No
     try:
         await until("synced: 0 objects")
         obj = {"metadata": {"name": "a", "namespace": namespace}, "spec": {"drainTimeout": "1m"}}
-        await cluster.create(resource, obj)
+        await core.create(resource, obj)
         await until(f"ADDED       {namespace}/a")
-        await cluster.patch(resource, "a", {"spec": {"drainTimeout": "1"}}, namespace=namespace)
+        await core.patch(resource, "a", {"spec": {"drainTimeout": "1"}}, namespace=namespace)
         await until(f"QUARANTINED {namespace}/a")
-        await cluster.patch(resource, "a", {"spec": {"drainTimeout": "2m"}}, namespace=namespace)
+        await core.patch(resource, "a", {"spec": {"drainTimeout": "2m"}}, namespace=namespace)
         await until(f"RECOVERED   {namespace}/a")
-        await cluster.delete(resource, "a", namespace=namespace)
+        await core.delete(resource, "a", namespace=namespace)
         await until(f"DELETED     {namespace}/a")
     finally:
         task.cancel()

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.real
 PODS = Resource("", "v1", "pods", kind="Pod")
 SECRETS = Resource("", "v1", "secrets", kind="Secret")
 EVENTS = Resource("", "v1", "events", kind="Event")
-BUDGETS = Resource("policy", "v1beta1", "poddisruptionbudgets", kind="PodDisruptionBudget")
+BUDGETS = Resource("policy", "v1", "poddisruptionbudgets", kind="PodDisruptionBudget")
 RBAC = "rbac.authorization.k8s.io"
 KINDS = {
     "Namespace": NAMESPACES,
@@ -49,12 +49,16 @@ async def test_the_manifest(core: Cluster, tmp_path: Path) -> None:
     (manifest,) = blocks("howto/deploy", "yaml")
     account = f"operator-{uuid.uuid4().hex[:8]}"
     for obj in yaml.safe_load_all(manifest.replace("my-operator", account)):
-        await core.create(KINDS[obj["kind"]], obj)
+        resource = KINDS[obj["kind"]]
+        if obj["kind"] == "Deployment":  # its pods would land on the nodes of other tests
+            await core.kubectl("apply", "--dry-run=server", "-f", "-", stdin=yaml.safe_dump(obj))
+        else:
+            await (core.create if resource.namespaced else core.own)(resource, obj)
         if obj["kind"] == "ClusterRole":
             rules = obj["rules"]
     labels = {"timeout": "1"}
-    containers = [{"name": "web", "image": "web"}]
-    pod = {"metadata": {"name": "web", "namespace": account, "labels": labels}, "spec": {"containers": containers}}
+    spec = {"containers": [{"name": "web", "image": "web"}], "schedulerName": "none", "serviceAccountName": account}
+    pod = {"metadata": {"name": "web", "namespace": account, "labels": labels}, "spec": spec}
     await core.create(PODS, pod)
 
     await core.authorized(f"system:serviceaccount:{account}:{account}", rules[0])
@@ -68,7 +72,7 @@ async def test_the_manifest(core: Cluster, tmp_path: Path) -> None:
         timeout = checks.duration("metadata.labels.timeout")
         strict = manager.factory.informer(PODS, namespace=account, label_selector="timeout", checks=[timeout])
         await manager.factory.wait_for_sync(timeout=GIVE_UP_SECONDS)
-        while not (await core.request("GET", EVENTS.path(account)))["items"]:  # noqa: ASYNC110
+        while not (await core.request("GET", f"{EVENTS.path(account)}?fieldSelector=reason=Unreadable"))["items"]:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         result = await evict_node(api, "node-1", pods.lister.list(), throttle=EvictionThrottle())
         assert (len(strict.lister), result.requeue, result.blocked) == (0, Requeue.DONE, {})

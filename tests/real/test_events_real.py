@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
-import subprocess
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -14,7 +12,7 @@ import pytest
 
 from informer import Resource, checks
 from informer.controller import Manager
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read
 
 pytestmark = pytest.mark.real
 
@@ -26,18 +24,6 @@ CLASSES = Resource("scheduling.k8s.io", "v1", "priorityclasses", kind="PriorityC
 def _look_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """A manager looks for bad objects every ten seconds, which shows nothing here."""
     monkeypatch.setattr("informer.controller.events._LOOK_EVERY", 0.5)
-
-
-async def _describe(cluster: Cluster, kind: str, name: str, *more: str) -> str:
-    kubectl = shutil.which("kubectl")
-    if kubectl is None:
-        pytest.skip("kubectl is not installed")
-    command = [kubectl, f"--kubeconfig={cluster.kubeconfig}", "describe", kind, name, *more]
-    done = await asyncio.to_thread(
-        subprocess.run, command, capture_output=True, text=True, timeout=GIVE_UP_SECONDS, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 async def _events(cluster: Cluster, namespace: str, count: int, *, uid: str = "") -> list[dict[str, Any]]:
@@ -74,14 +60,14 @@ async def test_kubectl_describe(core: Cluster) -> None:
         assert event["count"] == starts
     kind = f"{widgets.plural}.{widgets.version}.{widgets.group}"
     await core.discovered(widgets)
-    text = await _describe(core, kind, "bad", "-n", namespace)
+    text = await core.kubectl("describe", kind, "bad", "-n", namespace)
     (line,) = [line for line in text.splitlines() if "Unreadable" in line]
     assert line.split()[:2] == ["Warning", "Unreadable"]
     assert "(x2 over" in line
     assert "widgets" in line
     assert 'spec.timeout is "1"' in line
     assert f"kubectl patch {kind} bad -n {namespace}" in line
-    assert "Unreadable" not in await _describe(core, kind, "good", "-n", namespace)
+    assert "Unreadable" not in await core.kubectl("describe", kind, "good", "-n", namespace)
 
 
 async def test_a_cluster_scoped_object(core: Cluster) -> None:
@@ -92,7 +78,11 @@ async def test_a_cluster_scoped_object(core: Cluster) -> None:
     try:
         async with _operator(core.client, CLASSES, "metadata.labels.informer-test", label_selector="informer-test"):
             await _events(core, "default", 1, uid=made["metadata"]["uid"])
-        (line,) = [line for line in (await _describe(core, "priorityclass", name)).splitlines() if "Unreadable" in line]
+        (line,) = [
+            line
+            for line in (await core.kubectl("describe", "priorityclass", name)).splitlines()
+            if "Unreadable" in line
+        ]
         assert "metadata.labels" in line
     finally:
         await core.delete(CLASSES, name)
@@ -102,10 +92,8 @@ async def test_no_rights(core: Cluster, caplog: pytest.LogCaptureFixture) -> Non
     """When the client may not write Events, the real 403 should be logged once, with the right that is missing."""
     widgets, namespace = await core.widgets(), await core.namespace()
     await core.create(widgets, {"metadata": {"name": "bad", "namespace": namespace}, "spec": {"timeout": "1"}})
-    viewer = await core.api_client("viewer-token")
-    rule = {"apiGroups": [widgets.group], "resources": [widgets.plural], "verbs": ["list", "watch"]}
-    reader = {"metadata": {"name": f"read-{widgets.group}"}, "rules": [rule]}
-    async with core.granted(reader), _operator(viewer, widgets, "spec.timeout", namespace=namespace):
+    viewer = await core.api_client(kubeconfig=await core.account(may_read(widgets)))
+    async with _operator(viewer, widgets, "spec.timeout", namespace=namespace):
         while "informer.events" not in {record.name for record in caplog.records}:  # noqa: ASYNC110 - a log tells nobody
             await asyncio.sleep(0.1)
     (record,) = [record for record in caplog.records if record.name == "informer.events"]

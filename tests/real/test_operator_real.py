@@ -10,8 +10,7 @@ import itertools
 import signal
 import sys
 import time
-import uuid
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -23,9 +22,10 @@ from attrs import Factory, define
 from informer import ApiListerWatcher, Resource, SharedInformer
 from informer.testing import FakeApiServer
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.servers import OwnServer, own_server
 from tests.real.website_operator import CONFIG_MAPS
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
 LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
 EVENTS = Resource("", "v1", "events", kind="Event")
@@ -48,9 +48,9 @@ class Operators:
     runs: list[tuple[float, str]] = Factory(list)
     processes: dict[str, asyncio.subprocess.Process] = Factory(dict)
 
-    async def start(self, kubeconfig: Path, context: str) -> asyncio.subprocess.Process:
+    async def start(self, kubeconfig: Path) -> asyncio.subprocess.Process:
         name = f"replica-{len(self.processes)}"
-        arguments = (self.package, str(kubeconfig), context, self.widgets.group, self.namespace, name)
+        arguments = (self.package, str(kubeconfig), self.widgets.group, self.namespace, name)
         self.processes[name] = await asyncio.create_subprocess_exec(
             sys.executable, "-m", "tests.real.website_operator", *arguments, cwd=ROOT
         )
@@ -59,7 +59,7 @@ class Operators:
     async def replace(self, kubeconfig: Path) -> None:
         """Have two replicas, as a Deployment does: one that has lost the lead ends."""
         while sum(process.returncode is None for process in self.processes.values()) < 2:
-            await self.start(kubeconfig, "viewer-token")
+            await self.start(kubeconfig)
 
     def see(self, config_map: Any) -> None:
         self.runs.append((float(config_map["data"]["begun"]), config_map["data"]["writer"]))
@@ -92,6 +92,18 @@ class Operators:
 
 
 @pytest.fixture
+def server() -> Iterator[OwnServer]:
+    with own_server("cluster") as made:
+        yield made
+
+
+@pytest.fixture
+async def core(server: OwnServer, package: str) -> AsyncIterator[Cluster]:
+    async with server.cluster(package) as made:
+        yield made
+
+
+@pytest.fixture
 async def operators(core: Cluster, package: str) -> AsyncIterator[Operators]:
     made = Operators(package, await core.widgets(), await core.namespace())
     try:
@@ -106,7 +118,7 @@ async def role_of(operators: Operators, directory: Path) -> dict[str, Any]:
         kubeconfig = server.kubeconfig(directory / "fake")
         for _ in range(2):  # the second one finds the Lease and the Event of the first
             await work_once(server, operators, kubeconfig)
-        role: dict[str, Any] = yaml.safe_load(server.role(f"informer-test-{uuid.uuid4().hex[:10]}"))
+        role: dict[str, Any] = yaml.safe_load(server.role("widgets"))
     return role
 
 
@@ -119,7 +131,7 @@ async def work_once(server: FakeApiServer, operators: Operators, kubeconfig: Pat
 
     before = reports()
     server.create(widgets, {"metadata": {"name": "good", "namespace": namespace}, "spec": {}})
-    process = await operators.start(kubeconfig, "fake")
+    process = await operators.start(kubeconfig)
     await server.wait_until(lambda: reports() > before + 1)
     server.delete(widgets, "good", namespace=namespace)
     await server.wait_until(lambda: not server.objects(widgets))
@@ -133,51 +145,49 @@ def send(process: asyncio.subprocess.Process, what: signal.Signals) -> None:
         process.send_signal(what)
 
 
-async def test_an_operator(core: Cluster, operators: Operators, tmp_path: Path) -> None:
+async def test_an_operator(server: OwnServer, core: Cluster, operators: Operators, tmp_path: Path) -> None:
     """When replicas end in any way, or the server does, another one should go on, and none write after its successor has."""
     widgets, namespace = operators.widgets, operators.namespace
-    async with core.granted(await role_of(operators, tmp_path)):
-        for name, spec in OBJECTS.items():
-            await core.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})
-        config_maps = SharedInformer(ApiListerWatcher(core.client, CONFIG_MAPS, namespace=namespace))
-        config_maps.add_handler(on_add=operators.see, on_update=lambda _, new: operators.see(new))
+    account = await core.account(*(await role_of(operators, tmp_path))["rules"])
+    for name, spec in OBJECTS.items():
+        await core.create(widgets, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})
+    config_maps = SharedInformer(ApiListerWatcher(core.client, CONFIG_MAPS, namespace=namespace))
+    config_maps.add_handler(on_add=operators.see, on_update=lambda _, new: operators.see(new))
 
-        async with config_maps:
-            leader = await operators.leader(core.kubeconfig)
-            leader.terminate()
-            successor = await operators.leader(core.kubeconfig, after=leader)
-            assert await leader.wait() == 0
-            leader = successor
+    async with config_maps:
+        leader = await operators.leader(account)
+        leader.terminate()
+        successor = await operators.leader(account, after=leader)
+        assert await leader.wait() == 0
+        leader = successor
 
-            send(leader, signal.SIGSTOP)
-            successor = await operators.leader(core.kubeconfig, after=leader)
-            send(leader, signal.SIGCONT)
-            assert await leader.wait() != 0
-            leader = successor
+        send(leader, signal.SIGSTOP)
+        successor = await operators.leader(account, after=leader)
+        send(leader, signal.SIGCONT)
+        assert await leader.wait() != 0
+        leader = successor
 
-            send(leader, signal.SIGKILL)
-            await operators.leader(core.kubeconfig, after=leader)
+        send(leader, signal.SIGKILL)
+        await operators.leader(account, after=leader)
 
-            async with core.realapi().down():
-                pass
-            await operators.leader(core.kubeconfig)
+        async with server.api.down():
+            pass
+        await operators.leader(account)
 
-            names = {
-                one["metadata"]["name"] for one in (await core.request("GET", CONFIG_MAPS.path(namespace)))["items"]
-            }
-            assert names & OBJECTS.keys() == {"good"}
-            events = (await core.request("GET", EVENTS.path(namespace)))["items"]
-            assert {(one["involvedObject"]["name"], one["reason"]) for one in events} == {
-                ("good", "Published"),
-                ("unreadable", "Unreadable"),
-            }
-            for name in OBJECTS:  # also those that cannot be read, or whose function hangs
-                await core.delete(widgets, name, namespace=namespace)
+        names = {one["metadata"]["name"] for one in (await core.request("GET", CONFIG_MAPS.path(namespace)))["items"]}
+        assert names & OBJECTS.keys() == {"good"}
+        events = (await core.request("GET", EVENTS.path(namespace)))["items"]
+        assert {(one["involvedObject"]["name"], one["reason"]) for one in events} == {
+            ("good", "Published"),
+            ("unreadable", "Unreadable"),
+        }
+        for name in OBJECTS:  # also those that cannot be read, or whose function hangs
+            await core.delete(widgets, name, namespace=namespace)
 
-            async def gone() -> bool:
-                await operators.replace(core.kubeconfig)
-                return not (await core.request("GET", widgets.path(namespace)))["items"]
+        async def gone() -> bool:
+            await operators.replace(account)
+            return not (await core.request("GET", widgets.path(namespace)))["items"]
 
-            await wait_until(gone)
+        await wait_until(gone)
     leaders = operators.leaders()
     assert len(leaders) == len(set(leaders)) >= 4, "one led again after its successor"

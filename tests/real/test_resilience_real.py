@@ -6,7 +6,6 @@ The servers here belong to these tests alone. Recoveries take the real time of b
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
@@ -32,8 +31,6 @@ WITHOUT_CACHE = "--watch-cache=false"
 @pytest.fixture(scope="module")
 def server() -> Iterator[OwnServer]:
     """A server of custom resources, killed and restored as the tests like."""
-    if not os.environ.get("INFORMER_TEST_SHARED"):
-        pytest.skip("INFORMER_TEST_SHARED names no directory with the realapi script")
     with own_server("crd") as made:
         yield made
 
@@ -140,6 +137,7 @@ async def test_killed(server: OwnServer, cluster: Cluster) -> None:
         assert seen.api.begun["list"] <= 2
 
 
+@pytest.mark.one_client
 async def test_crd_recreated(cluster: Cluster) -> None:
     """When a CRD is deleted and comes back, the objects should go and come as other lives, and health say why it waits."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
@@ -164,6 +162,7 @@ async def test_crd_recreated(cluster: Cluster) -> None:
         assert seen.states[-3:] == ["live", "failing", "live"]
 
 
+@pytest.mark.one_client
 async def test_restored(
     server: OwnServer, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -205,6 +204,7 @@ async def test_restored(
         assert seen.states[-3:] == ["live", "failing", "live"]
 
 
+@pytest.mark.one_client
 async def test_other_flags(server: OwnServer, cluster: Cluster) -> None:
     """When a server comes back without its watch cache, an informer should go on, and a new one be complete, page by page."""
     await started(server, "")
@@ -240,6 +240,7 @@ class SlowPages:
         return page
 
 
+@pytest.mark.one_client
 async def test_compacted_every_second(server: OwnServer, cluster: Cluster) -> None:
     """When etcd is compacted every second under a load of writes, an open watch should go on, and a LIST in pages end."""
     await started(server, WITHOUT_CACHE)  # pages come from etcd itself then

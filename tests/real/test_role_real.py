@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-import uuid
 from typing import Any
 
 import pytest
@@ -17,9 +15,6 @@ from tests.real.clusters import GIVE_UP_SECONDS, MERGE, Cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
-RBAC = "rbac.authorization.k8s.io"
-ROLES = Resource(RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False)
-BINDINGS = Resource(RBAC, "v1", "clusterrolebindings", kind="ClusterRoleBinding", namespaced=False)
 CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
 EVENTS = Resource("", "v1", "events", kind="Event")
@@ -66,34 +61,11 @@ async def test_the_role_is_enough(core: Cluster) -> None:
     """When a user has only the role that the fake server wrote, the same program should do everything on a real server."""
     widgets, namespace = await core.widgets(), await core.namespace()
     made = {"metadata": {"name": "w", "namespace": namespace}, "spec": {}}
-    name = f"informer-test-{uuid.uuid4().hex[:10]}"
     async with FakeApiServer([widgets, CONFIG_MAPS, LEASES, EVENTS]) as server, server.api_client() as client:
         server.create(widgets, made)
         await operate(client, widgets, namespace)
-        role = yaml.safe_load(server.role(name))
+        role = yaml.safe_load(server.role("operator"))
     await core.create(widgets, made)
-    viewer = await core.api_client("viewer-token")
     with pytest.raises(ApiException, match="forbidden"):
-        await operate(viewer, widgets, namespace)
-    subject = {"kind": "User", "name": "viewer", "apiGroup": RBAC}
-    binding = {"roleRef": {"apiGroup": RBAC, "kind": "ClusterRole", "name": name}, "subjects": [subject]}
-    await core.create(ROLES, role)
-    await core.create(BINDINGS, {"metadata": {"name": name}, **binding})
-    try:
-        await allowed(viewer, namespace)
-        await operate(viewer, widgets, namespace)
-    finally:
-        await core.delete(BINDINGS, name)
-        await core.delete(ROLES, name)
-
-
-async def allowed(client: ApiClient, namespace: str) -> None:
-    """Wait until the server has heard of the new binding."""
-    async with asyncio.timeout(GIVE_UP_SECONDS):
-        while True:
-            try:
-                await send(client, "DELETE", LEASES.path(namespace, "nope"))
-            except ApiException as error:
-                if error.status == 404:
-                    return
-            await asyncio.sleep(0.05)
+        await operate(await core.api_client(kubeconfig=await core.account()), widgets, namespace)
+    await operate(await core.api_client(kubeconfig=await core.account(*role["rules"])), widgets, namespace)

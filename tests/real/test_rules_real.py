@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
@@ -13,8 +14,7 @@ from kubernetes_asyncio.client import ApiException
 from informer import ApiListerWatcher, Resource, scan
 from informer.cli.checks import parse_check
 from informer.cli.main import main
-from tests import patches
-from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.test_schema_real import create_dry
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
@@ -34,15 +34,6 @@ SCHEMA: dict[str, Any] = {
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
     },
 }
-
-
-def bounded(schema: Any) -> Any:
-    """The schema with limits: the server estimates what rules at the root of a CRD may cost. It does not for policies."""
-    if not isinstance(schema, dict):
-        return schema
-    limits = {"string": {"maxLength": 40}, "array": {"maxItems": 4}}.get(str(schema.get("type")), {})
-    more = {"maxProperties": 4} if "additionalProperties" in schema else {}
-    return {name: bounded(part) for name, part in schema.items()} | limits | more
 
 
 CHECKS = [
@@ -83,15 +74,30 @@ SPECS: list[tuple[dict[str, Any], bool]] = [
 
 @pytest.fixture
 def printed(capsys: pytest.CaptureFixture[str]) -> Any:
-    async def run(cluster: Cluster, resource: Resource, *checks: str) -> Any:
+    async def run(cluster: Cluster, resource: Resource, *checks: str) -> str:
         await cluster.discovered(resource)
-        arguments = ["scan", str(resource), "--kubeconfig", str(cluster.kubeconfig), "--print-rules", "-o", "json"]
+        arguments = ["scan", str(resource), "--kubeconfig", str(cluster.kubeconfig), "--print-rules"]
         code = await asyncio.to_thread(main, [*arguments, *(word for check in checks for word in ("--check", check))])
         found = capsys.readouterr()
         assert code == 0, found.err
-        return json.loads(found.out)
+        return found.out
 
     return run
+
+
+async def patch_crd(cluster: Cluster, printed: str) -> None:
+    (command,) = [line.lstrip("# ") for line in printed.splitlines() if "kubectl patch crd" in line]
+    await cluster.shell(command)
+
+
+@asynccontextmanager
+async def policy_applied(cluster: Cluster, printed: str) -> AsyncIterator[None]:
+    manifests = printed[printed.index("# 2. ") :]
+    await cluster.kubectl("apply", "-f", "-", stdin=manifests)
+    try:
+        yield
+    finally:
+        await cluster.kubectl("delete", "-f", "-", stdin=manifests)
 
 
 async def refused(cluster: Cluster, resource: Resource, namespace: str, spec: Any) -> bool:
@@ -112,59 +118,58 @@ def found_bad(spec: Any) -> bool:
     return any(list(parse_check(text).check(obj)) for text in CHECKS)
 
 
-@pytest.mark.parametrize("form", ["the CRD", "the policy"])
-async def test_rules_refuse_what_checks_find(crd: Cluster, printed: Any, form: str) -> None:
-    """When the printed rules are in force, the server should refuse exactly the objects that the checks would find.
-
-    The policy's expressions are put to the test as rules at the root of the CRD, since this server knows no policies.
-    """
-    resource = await crd.widgets(schema=SCHEMA if form == "the CRD" else bounded(SCHEMA))
-    namespace = await crd.namespace()
-    name = f"widgets.{resource.group}"
-    rules = await printed(crd, resource, *CHECKS)
-    if form == "the CRD":
-        patch = rules["patch"]
-        assert rules["notes"] == [
-            "no rule in the CRD for spec.free.timeout: the schema does not declare timeout, so only the policy can have a rule for it",
-            "no rule in the CRD for spec.many[*]: spec.many has no maxItems or maxProperties, and the server refuses rules of unlimited cost; set a limit first, or use the policy",
-        ]
-    else:
-        # What compares with the old object is tested below; the rest is the same language with another word for the object.
-        texts = [one["expression"].partition(") || ")[2] for one in rules["policy"]["spec"]["validations"]]
-        declared = [text.replace("object.", "self.") for text in texts if ".free" not in text]
-        # A policy sees maps; here objects have types, and escaped names.
-        for by_key, escaped in (
-            ("'ready-at' in self.spec", "has(self.spec.{})"),
-            ("self.spec['ready-at']", "self.spec.{}"),
-        ):
-            declared = [text.replace(by_key, escaped.format("ready__dash__at")) for text in declared]
-        assert len(declared) == len(CHECKS) - 1
-        place = "/spec/versions/0/schema/openAPIV3Schema/x-kubernetes-validations"
-        patch = [{"op": "add", "path": place, "value": [{"rule": text} for text in declared]}]
-    await crd.patch(CRDS, name, patch)
-    await in_force(crd, resource, namespace, {"drainTimeout": "1"})
-    for spec, good in SPECS:
-        assert (await refused(crd, resource, namespace, spec), found_bad(spec)) == (not good, not good), spec
+async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[tuple[dict[str, Any], bool]]) -> None:
+    namespace = await cluster.namespace()
+    await in_force(cluster, resource, namespace, {"drainTimeout": "1"})
+    for spec, good in specs:
+        assert (await refused(cluster, resource, namespace, spec), found_bad(spec)) == (not good, not good), spec
 
 
-async def test_before_and_after_a_rule(crd: Cluster, printed: Any) -> None:
+async def test_rules_refuse_what_checks_find(core: Cluster, printed: Any) -> None:
+    """When the printed command has patched the CRD, the server should refuse exactly the objects that the checks would find."""
+    resource = await core.widgets(schema=SCHEMA)
+    rules = await printed(core, resource, *CHECKS)
+    assert [line for line in rules.splitlines() if line.startswith("# Note")] == [
+        "# Note: no rule in the CRD for spec.free.timeout: the schema does not declare timeout, so only the policy can have a rule for it.",
+        "# Note: no rule in the CRD for spec.many[*]: spec.many has no maxItems or maxProperties, and the server refuses rules of unlimited cost; set a limit first, or use the policy.",
+    ]
+    await patch_crd(core, rules)
+    await agrees_with_checks(core, resource, SPECS)
+
+
+async def test_the_policy_refuses_what_checks_find(core: Cluster, printed: Any) -> None:
+    """When kubectl has applied the printed policy, the server should do the same, also where the CRD can have no rule."""
+    resource = await core.widgets(schema=SCHEMA)
+    more = [
+        ({"free": {"timeout": "1m"}, "many": ["1m"]}, True),
+        ({"free": {"timeout": "1"}}, False),
+        ({"free": {"timeout": 1}}, False),
+        ({"many": ["1m", "1"]}, False),
+    ]
+    async with policy_applied(core, await printed(core, resource, *CHECKS)):
+        await agrees_with_checks(core, resource, [*SPECS, *more])
+
+
+async def test_before_and_after_a_rule(core: Cluster, printed: Any) -> None:
     """When the rule comes to a cluster with a bad object, the server should refuse new bad values, let that object be edited
     elsewhere (its rules look only at what changes: ratcheting, on since Kubernetes 1.30), and accept the fix.
     """
-    resource = await crd.widgets(schema=SCHEMA)
-    namespace = await crd.namespace()
+    resource = await core.widgets(schema=SCHEMA)
+    namespace = await core.namespace()
     old = {"metadata": {"name": "old", "namespace": namespace}, "spec": {"drainTimeout": "1", "size": "1"}}
-    await crd.create(resource, old)
-    rules = await printed(crd, resource, "duration:spec.drainTimeout")
-    await crd.patch(CRDS, f"widgets.{resource.group}", rules["patch"])
-    await in_force(crd, resource, namespace, {"drainTimeout": "1"})
+    await core.create(resource, old)
+    rules = await printed(core, resource, "duration:spec.drainTimeout")
+    await patch_crd(core, rules)
+    await in_force(core, resource, namespace, {"drainTimeout": "1"})
 
     async def edit(patch: dict[str, Any]) -> dict[str, Any]:
-        return await crd.patch(resource, "old", patch, namespace=namespace)
+        return await core.patch(resource, "old", patch, namespace=namespace)
 
     # A bad write is refused, with the field and a reason that helps.
     with pytest.raises(ApiException) as refusal:
-        await crd.create(resource, {"metadata": {"name": "new", "namespace": namespace}, "spec": {"drainTimeout": "2"}})
+        await core.create(
+            resource, {"metadata": {"name": "new", "namespace": namespace}, "spec": {"drainTimeout": "2"}}
+        )
     (cause,) = json.loads(refusal.value.reason or "")["details"]["causes"]
     assert cause["field"] == "spec.drainTimeout"
     assert "must be a duration such as 10m" in cause["message"]
@@ -176,59 +181,40 @@ async def test_before_and_after_a_rule(crd: Cluster, printed: Any) -> None:
     await edit({"metadata": {"finalizers": None}})
     assert (await edit({"spec": {"size": "2"}}))["spec"] == {"drainTimeout": "1", "size": "2"}
     report = await scan(
-        ApiListerWatcher(crd.client, resource), checks=[parse_check("duration:spec.drainTimeout").check]
+        ApiListerWatcher(core.client, resource), checks=[parse_check("duration:spec.drainTimeout").check]
     )
     assert [entry.name for entry in report.bad] == ["old"]  # the rule does not find it; the scan does
 
     # The fix is what the scan says, with a value in it.
-    words = shlex.split(patches.fill(report.bad[0].fix_commands()[0], "10m"))
-    assert (await edit(json.loads(words[words.index("-p") + 1])))["spec"]["drainTimeout"] == "10m"
+    await core.shell(f"VALUE=10m; {report.bad[0].fix_commands()[0]}")
+    assert (await core.get(resource, "old", namespace=namespace))["spec"]["drainTimeout"] == "10m"
     with pytest.raises(ApiException):
         await edit({"spec": {"drainTimeout": "1"}})
 
-    again = await printed(crd, resource, "duration:spec.drainTimeout")
-    assert again["patch"] == []
-    assert "has its rule in the CRD already" in again["notes"][0]
+    again = await printed(core, resource, "duration:spec.drainTimeout")
+    assert "kubectl patch" not in again
+    assert "has its rule in the CRD already" in again
 
 
-async def test_the_policy_lets_unchanged_values_pass(crd: Cluster, printed: Any) -> None:
+async def test_the_policy_lets_unchanged_values_pass(core: Cluster, printed: Any) -> None:
     """When a policy sees an update of a bad object that leaves the field alone, its expression should hold: a policy does not
-    ratchet by itself. Put to the test as a transition rule of the CRD, which has the same old and new object.
+    ratchet by itself.
     """
-    resource = await crd.widgets(schema=bounded(SCHEMA))
-    namespace = await crd.namespace()
+    resource = await core.widgets(schema=SCHEMA)
+    namespace = await core.namespace()
     spec = {"drainTimeout": "1", "groups": [{"timeout": "1"}]}
-    await crd.create(resource, {"metadata": {"name": "old", "namespace": namespace}, "spec": spec})
-    rules = await printed(crd, resource, "duration:spec.drainTimeout", "duration:spec.groups[*].timeout")
-    expressions = [one["expression"] for one in rules["policy"]["spec"]["validations"]]
-    assert all(text.startswith("(request.operation == 'UPDATE' && ") for text in expressions)
-    texts = [text.replace("request.operation == 'UPDATE'", "true") for text in expressions]
-    texts = [text.replace("oldObject", "oldSelf").replace("object", "self") for text in texts]
-    place = "/spec/versions/0/schema/openAPIV3Schema/x-kubernetes-validations"
-    await crd.patch(
-        CRDS, f"widgets.{resource.group}", [{"op": "add", "path": place, "value": [{"rule": t} for t in texts]}]
-    )
+    await core.create(resource, {"metadata": {"name": "old", "namespace": namespace}, "spec": spec})
+    rules = await printed(core, resource, "duration:spec.drainTimeout", "duration:spec.groups[*].timeout")
 
     async def edit(patch: dict[str, Any]) -> None:
-        await crd.patch(resource, "old", patch, namespace=namespace)
+        await core.patch(resource, "old", patch, namespace=namespace)
 
-    async def edit_is_refused() -> bool:
-        try:
-            await crd.request(
-                "PATCH",
-                f"{resource.path(namespace, 'old')}?dryRun=All",
-                {"spec": {"drainTimeout": "2"}},
-                content_type="application/merge-patch+json",
-            )
-        except ApiException as error:
-            return error.status == 422
-        return False
-
-    async with asyncio.timeout(GIVE_UP_SECONDS):
-        while not await edit_is_refused():  # noqa: ASYNC110 - a server is asked
-            await asyncio.sleep(0.1)
-    await edit({"metadata": {"labels": {"a": "b"}}})
-    await edit({"spec": {"size": "1"}})
-    await edit({"spec": {"drainTimeout": "5m"}})
-    with pytest.raises(ApiException):
-        await edit({"spec": {"groups": [{"timeout": "2"}]}})
+    async with policy_applied(core, rules):
+        await in_force(core, resource, namespace, {"drainTimeout": "1"})
+        await edit({"metadata": {"labels": {"a": "b"}}})
+        await edit({"spec": {"size": "1"}})
+        with pytest.raises(ApiException, match="spec.drainTimeout must be a duration"):
+            await edit({"spec": {"drainTimeout": "2"}})
+        await edit({"spec": {"drainTimeout": "5m"}})
+        with pytest.raises(ApiException, match="timeout must be a duration"):
+            await edit({"spec": {"groups": [{"timeout": "2"}]}})

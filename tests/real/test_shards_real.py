@@ -216,6 +216,7 @@ async def _share(cluster: Cluster) -> None:
             await _agree(widgets, first, second, third)
 
 
+@pytest.mark.one_client
 async def test_replicas(crd: Cluster) -> None:
     """When three processes share the work, every object should be with exactly one, also after one of them was killed."""
     await _share(crd)

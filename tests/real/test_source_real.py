@@ -25,7 +25,7 @@ from informer import (
     WatchOptions,
 )
 from tests.clients import open_configured
-from tests.real.clusters import GIVE_UP_SECONDS, NAMESPACES, NODEPOOLS, Cluster
+from tests.real.clusters import GIVE_UP_SECONDS, NAMESPACES, NODEPOOLS, Cluster, may_read, token_of
 from tests.real.watching import until
 
 pytestmark = pytest.mark.real
@@ -140,39 +140,6 @@ async def test_end_of_a_watch(cluster: Cluster) -> None:
     assert not bookmarks[-1].initial_events_end
 
 
-async def _follow(source: ApiListerWatcher, options: WatchOptions) -> None:
-    async with asyncio.timeout(GIVE_UP_SECONDS), source.watch(options) as events:
-        async for _ in events:
-            pass
-
-
-async def test_too_old(cluster: Cluster) -> None:
-    """When the version of a watch was compacted away, it should be an ApiError that says `expired`."""
-    widgets, namespace = await cluster.widgets(), await cluster.namespace()
-    server = cluster.realapi()
-    await _fill(cluster, widgets, namespace, 2)
-    await server.compact()
-    # Version 1 is also older than the history that a server keeps in memory of a resource made a moment ago.
-    source = ApiListerWatcher(cluster.client, widgets)
-    with pytest.raises(ApiError) as caught:
-        await _follow(source, WatchOptions(resource_version="1", timeout=60))
-    assert caught.value.expired
-
-
-async def test_expired_token(core: Cluster) -> None:
-    """When the snapshot behind a continue token was compacted away, it should be an ApiError that says `expired`."""
-    widgets, namespace = await core.widgets(), await core.namespace()
-    server = core.realapi()
-    await _fill(core, widgets, namespace, 4)
-    source = ApiListerWatcher(core.client, widgets)
-    page = await source.list(ListOptions(limit=2))
-    await core.patch(widgets, "w3", {"spec": {"number": 9}}, namespace=namespace)
-    await server.compact()
-    with pytest.raises(ApiError) as caught:
-        await source.list(ListOptions(limit=2, continue_token=page.continue_token))
-    assert (caught.value.status, caught.value.expired) == (410, True)
-
-
 async def test_not_served(cluster: Cluster) -> None:
     """When a resource is not served, it should be an ApiError of 404, for LIST and WATCH."""
     source = ApiListerWatcher(cluster.client, Resource("nobody.kube-informer.test", "v1", "things"))
@@ -192,11 +159,12 @@ async def test_forbidden(core: Cluster) -> None:
     async def fetch() -> None:
         fetched.append("token")
 
-    source = ApiListerWatcher(await core.api_client("viewer-token"), NAMESPACES, on_unauthorized=fetch)
-    with pytest.raises(ApiError, match=r'User "viewer" cannot list resource "namespaces"') as caught:
+    api = await core.api_client(kubeconfig=await core.account())
+    source = ApiListerWatcher(api, NAMESPACES, on_unauthorized=fetch)
+    with pytest.raises(ApiError, match=r'User "system:serviceaccount:.*" cannot list resource "namespaces"') as caught:
         await source.list(ListOptions())
     assert (caught.value.status, caught.value.reason) == (403, "Forbidden")
-    with pytest.raises(ApiError, match=r'User "viewer" cannot watch resource "namespaces"') as caught:
+    with pytest.raises(ApiError, match=r'User "system:serviceaccount:.*" cannot watch resource "namespaces"') as caught:
         async with source.watch(WatchOptions(resource_version="1")):
             pass
     assert (caught.value.status, fetched) == (403, [])
@@ -204,7 +172,7 @@ async def test_forbidden(core: Cluster) -> None:
 
 async def test_unauthorized(core: Cluster) -> None:
     """When a token is wrong, it should be an ApiError of 401 after asking for a fresh one; with that one it goes on."""
-    client = await core.api_client("admin-token")
+    client = await core.api_client(kubeconfig=await core.account(may_read(NAMESPACES)))
     right = client.configuration.api_key["BearerToken"]
     client.configuration.api_key["BearerToken"] = "Bearer rotated-away"
     client.configuration.refresh_api_key_hook = None
@@ -240,7 +208,7 @@ async def test_exec_plugin(core: Cluster, package: str, tmp_path: Path, monkeypa
     kubeconfig.write_text(json.dumps(content))
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
     async with await open_configured(package, str(kubeconfig)) as client:
-        token.write_text("admin-token")
+        token.write_text(token_of(await core.account(may_read(NAMESPACES))))
         async with InformerFactory(client) as factory:
             namespaces = factory.informer(NAMESPACES)
             await factory.wait_for_sync(timeout=GIVE_UP_SECONDS)
@@ -287,35 +255,35 @@ async def _stream(cluster: Cluster, widgets: Resource, *, until: int, timeout: i
     return seen
 
 
-async def test_streaming_list(crd: Cluster) -> None:
+async def test_streaming_list(core: Cluster) -> None:
     """When a server streams lists, every object should come first, then one bookmark with the mark."""
-    widgets, namespace = await crd.widgets(), await crd.namespace()
-    versions = await _fill(crd, widgets, namespace, 3)
-    *items, mark = await _stream(crd, widgets, until=100, timeout=60)
+    widgets, namespace = await core.widgets(), await core.namespace()
+    versions = await _fill(core, widgets, namespace, 3)
+    *items, mark = await _stream(core, widgets, until=100, timeout=60)
     assert sorted(_names(items)) == ["w0", "w1", "w2"]
     assert isinstance(mark, Bookmark)
     assert mark.initial_events_end
     assert int(mark.resource_version) >= int(versions[-1])
 
 
-async def test_no_streaming_list(core: Cluster) -> None:
+@pytest.mark.one_client
+async def test_no_streaming_list(old: Cluster) -> None:
     """When a server is too old for streaming lists, it should refuse, or never send the mark: there is no false end."""
-    widgets, namespace = await core.widgets(), await core.namespace()
-    await _fill(core, widgets, namespace, 2)
+    widgets, namespace = await old.widgets(), await old.namespace()
+    await _fill(old, widgets, namespace, 2)
     try:
-        seen = await _stream(core, widgets, until=100, timeout=5)
+        seen = await _stream(old, widgets, until=100, timeout=5)
     except ApiError as error:
         assert error.status in {400, 405, 422}
         return
-    version = (await core.request("GET", "/version"))["minor"]
-    marked = any(isinstance(event, Bookmark) and event.initial_events_end for event in seen)
-    assert marked is (int(version.rstrip("+")) >= 32)
+    assert not any(isinstance(event, Bookmark) and event.initial_events_end for event in seen)
 
 
-async def test_published_node_pools(cluster: Cluster) -> None:
+@pytest.mark.one_client
+async def test_published_node_pools(core: Cluster) -> None:
     """When node pools of the published CRD are listed, a drain timeout without a unit should arrive as it was stored."""
-    assert await cluster.nodepools() == NODEPOOLS
-    namespace = await cluster.namespace()
+    assert await core.nodepools() == NODEPOOLS
+    namespace = await core.namespace()
     spec = {
         "clusterName": "demo",
         "management": {"upgradeType": "Replace"},
@@ -324,8 +292,8 @@ async def test_published_node_pools(cluster: Cluster) -> None:
         "replicas": 1,
         "nodeDrainTimeout": "1",
     }
-    await cluster.create(NODEPOOLS, {"metadata": {"name": "pool-a", "namespace": namespace}, "spec": spec})
-    page = await ApiListerWatcher(cluster.client, NODEPOOLS, namespace=namespace).list(ListOptions())
+    await core.create(NODEPOOLS, {"metadata": {"name": "pool-a", "namespace": namespace}, "spec": spec})
+    page = await ApiListerWatcher(core.client, NODEPOOLS, namespace=namespace).list(ListOptions())
     (item,) = page.items
     assert isinstance(item, Item)
     assert item.object["spec"]["nodeDrainTimeout"] == "1"

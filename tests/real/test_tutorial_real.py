@@ -26,6 +26,7 @@ def tutorial(monkeypatch: pytest.MonkeyPatch) -> Any:
 async def test_tutorial(core: Cluster, tutorial: Any) -> None:
     """When a website is stored, it should get its ConfigMap and a status with every member that the operator writes."""
     crd = yaml.safe_load((DOCS / "examples" / "websites.crd.yaml").read_text())
+    await core.lock(crd["metadata"]["name"])
     try:
         await core.get(CRDS, crd["metadata"]["name"])
     except ApiException as error:

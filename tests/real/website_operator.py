@@ -1,6 +1,6 @@
 """An operator of the tutorial's kind as a process, with functions that hang and raise; `test_operator_real` starts several.
 
-`python -m tests.real.website_operator PACKAGE KUBECONFIG CONTEXT GROUP NAMESPACE NAME`
+`python -m tests.real.website_operator PACKAGE KUBECONFIG GROUP NAMESPACE NAME`
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 FINALIZER = "kube-informer.test/cleanup"
 
 
-async def main(package: str, kubeconfig: str, context_name: str, group: str, namespace: str, name: str) -> None:
+async def main(package: str, kubeconfig: str, group: str, namespace: str, name: str) -> None:
     """Keep a ConfigMap for each widget, which says who wrote it last, and when that run began."""
 
     async def reconcile(widget: KubeObject, context: Context) -> Requeue:
@@ -37,7 +37,7 @@ async def main(package: str, kubeconfig: str, context_name: str, group: str, nam
     async def clean_up(widget: KubeObject | QuarantinedObject, context: Context) -> None:
         await context.delete(CONFIG_MAPS, widget.name)
 
-    api = await open_configured(package, kubeconfig, context_name)
+    api = await open_configured(package, kubeconfig)
     async with api:
         elector = LeaderElector(
             api, "widgets", namespace=namespace, identity=name, lease_duration=10, renew_deadline=8.0, retry_period=0.5
