@@ -1,0 +1,180 @@
+"""YAML as kubectl reads it: another way to write JSON.
+
+PyYAML and kubectl agree on the syntax, but not on what a word without quotes means. To kubectl `=`, `2024-01-01` and `12:30` are
+strings, `1e3` is a number, `y` is true, and every key becomes a string. So PyYAML only parses here, and the values are built from
+its events. It comes with both Kubernetes clients, and is imported on first use.
+"""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import json
+import math
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from attrs import Factory, define
+
+MAX_DEPTH: Final = 200
+MAX_ALIASED: Final = 1_000_000
+"""The number of values that aliases may repeat. Ten lines of them can stand for billions."""
+
+_WORDS: Final = {
+    **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON", "true", "True", "TRUE"), True),
+    **dict.fromkeys(("n", "N", "no", "No", "NO", "off", "Off", "OFF", "false", "False", "FALSE"), False),
+    **dict.fromkeys(("", "~", "null", "Null", "NULL")),
+}
+_NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)")
+_NUMERIC: Final = re.compile(r"[-+0-9][-+.\w]*|\.\d(_?\d)*([eE][-+]?\d(_?\d)*)?", re.ASCII)
+_OCTAL: Final = re.compile(r"[-+]?0[0-7]+")
+_TAG: Final = "tag:yaml.org,2002:"
+_TYPES: Final = {f"{_TAG}bool": {bool}, f"{_TAG}int": {int}, f"{_TAG}float": {int, float}, f"{_TAG}null": {type(None)}}
+
+
+def load_all(data: bytes | str) -> list[Any]:
+    """Return the documents of a YAML or JSON file as JSON values, without the empty ones.
+
+    Raises:
+        ValueError: it cannot be read. The message names the line and does not quote it, since it may hold a secret.
+    """
+    text = _text(data).removeprefix("\ufeff")
+    if text.lstrip().startswith("{"):
+        with suppress(ValueError, RecursionError):  # YAML may start like that too
+            return list(_json_documents(text))
+    import yaml  # noqa: PLC0415
+
+    events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    try:
+        # Each builder takes the events of its document out of the stream.
+        documents = [_Builder(events).value(event) for event in events if isinstance(event, yaml.NodeEvent)]
+    except yaml.MarkedYAMLError as error:
+        raise _error(error.problem_mark, error.problem) from None
+    except yaml.YAMLError:
+        raise ValueError("control characters are not allowed in YAML") from None
+    return [document for document in documents if document is not None]
+
+
+def load(data: bytes | str) -> Any:
+    """Return the first document, or None for an empty file; raises ValueError as `load_all` does."""
+    return next(iter(load_all(data)), None)
+
+
+def dump(*documents: Any) -> str:
+    """Return JSON values as YAML that means the same to kubectl and to PyYAML."""
+    import yaml  # noqa: PLC0415
+
+    class Dumper(yaml.SafeDumper):
+        def represent_text(self, text: str) -> yaml.Node:
+            return self.represent_scalar(f"{_TAG}str", text, None if _unquoted(text) == text else "'")
+
+    Dumper.add_representer(str, Dumper.represent_text)
+    return yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, width=1 << 16, explicit_start=len(documents) > 1)
+
+
+def _text(data: bytes | str) -> str:
+    if isinstance(data, str):
+        return data
+    utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # what PowerShell's `>` writes
+    return data.decode("utf-16" if utf16 else "utf-8", errors="replace")
+
+
+def _json_documents(text: str) -> Iterator[Any]:
+    decoder = json.JSONDecoder(parse_constant=str)
+    while text := text.lstrip():
+        document, end = decoder.raw_decode(text)
+        yield document
+        text = text[end:]
+
+
+@define
+class _Builder:
+    """Builds one document from the parser's events."""
+
+    _events: Iterator[Any]
+    _anchors: dict[str, tuple[Any, int]] = Factory(dict)
+    _size: int = 0
+    _aliased: int = 0
+
+    def value(self, event: Any, depth: int = 0) -> Any:
+        """Return the value that starts with this event."""
+        if depth > MAX_DEPTH:
+            raise _error(event.start_mark, f"nested more than {MAX_DEPTH} levels deep")
+        before = self._size
+        self._size += 1
+        value: Any
+        match type(event).__name__:
+            case "AliasEvent":
+                return self._alias(event)
+            case "SequenceStartEvent":
+                value = [self.value(item, depth + 1) for item in self._until_end()]
+            case "MappingStartEvent":
+                value = {}
+                for key in self._until_end():
+                    value |= _members(key, self.value(key, depth + 1), self.value(next(self._events), depth + 1))
+            case _:
+                value = _scalar(event)
+        if event.anchor:
+            self._anchors[event.anchor] = value, self._size - before
+        return value
+
+    def _until_end(self) -> Iterator[Any]:
+        while not type(event := next(self._events)).__name__.endswith("EndEvent"):
+            yield event
+
+    def _alias(self, event: Any) -> Any:
+        if event.anchor not in self._anchors:
+            raise _error(event.start_mark, "an alias without an anchor before it; quote a value that starts with *")
+        value, size = self._anchors[event.anchor]
+        self._size += size
+        self._aliased += size
+        if self._aliased > MAX_ALIASED:
+            raise _error(event.start_mark, f"aliases repeat more than {MAX_ALIASED:,} values")
+        return value
+
+
+def _members(event: Any, key: Any, value: Any) -> dict[str, Any]:
+    """Return the members that one entry adds to a mapping: its own, or those that `<<` merges."""
+    if key == "<<" and not getattr(event, "style", None):
+        merged = value if isinstance(value, list) else [value]
+        if not all(isinstance(one, dict) for one in merged):
+            raise _error(event.start_mark, "<< takes a mapping or a list of mappings")
+        return {name: member for one in reversed(merged) for name, member in one.items()}
+    if not isinstance(key, str | int | float):
+        raise _error(event.start_mark, "a key must be a string, a number or a boolean; is this an unrendered template?")
+    return {key if isinstance(key, str) else json.dumps(key): value}
+
+
+def _scalar(event: Any) -> Any:
+    if event.tag == f"{_TAG}binary":
+        return base64.b64decode(event.value).decode(errors="replace")
+    if (event.tag or event.style) and event.tag not in _TYPES:
+        return event.value
+    value = _unquoted(event.value)
+    if event.tag and type(value) not in _TYPES[event.tag]:
+        raise _error(event.start_mark, "the value does not have the type of its tag")
+    if _NOT_FINITE.fullmatch(event.value):
+        raise _error(event.start_mark, "JSON has no infinity and no NaN")
+    return value
+
+
+def _unquoted(word: str) -> Any:
+    if word in _WORDS:
+        return _WORDS[word]
+    if _NOT_FINITE.fullmatch(word):
+        return math.nan
+    if _NUMERIC.fullmatch(word):
+        digits = word.replace("_", "")
+        with suppress(ValueError):
+            if -(1 << 63) <= (whole := int(digits, 8 if _OCTAL.fullmatch(digits) else 0)) < 1 << 64:
+                return whole
+        with suppress(ValueError):
+            if math.isfinite(number := float(digits)):
+                return int(number) if number.is_integer() and abs(number) < 1 << 53 else number
+    return word
+
+
+def _error(mark: Any, problem: str | None) -> ValueError:
+    return ValueError(f"line {mark.line + 1}, column {mark.column + 1}: {problem}")

@@ -1,0 +1,79 @@
+"""The YAML reader. tests/real/test_yaml_real.py puts the same cases to kubectl."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+import yaml
+
+from informer.codec import kube_yaml
+
+READ = {
+    "[=, <, <<, 2024-01-01, 2024-01-01T00:00:00Z]": ["=", "<", "<<", "2024-01-01", "2024-01-01T00:00:00Z"],
+    "12:30": "12:30",
+    "[y, N, on, Off, yEs, 'yes', ~, Null]": [True, False, True, False, "yEs", "yes", None, None],
+    "[1e3, 1.0, -.5, 0644, 0o17, 0x1F, 089, 1_000, 1e999, -inf]": [
+        1000,
+        1,
+        -0.5,
+        420,
+        15,
+        31,
+        89,
+        1000,
+        "1e999",
+        "-inf",
+    ],
+    "{200: a, on: b, 1.5: c, 0x10: d}": {"200": "a", "true": "b", "1.5": "c", "16": "d"},
+    "{a: 1, a: 2}": {"a": 2},
+    "[&a 1, *a, &a 2, *a]": [1, 1, 2, 2],
+    "{a: 0, <<: [{a: 1, b: 1}, {b: 2, c: 2}], c: 3, '<<': 4}": {"a": 1, "b": 1, "c": 3, "<<": 4},
+    "[!!str 1, !!int '2', !!float 3, !Ref 4, !!binary aGk=, !!set {a}]": ["1", 2, 3, "4", "hi", {"a": None}],
+}
+LAUGHS = "[&l0 [a], " + ", ".join(f"&l{n + 1} [{f'*l{n}, ' * 9}]" for n in range(12)) + "]"
+REFUSED = {
+    "template": "{{ hunter2 }}",
+    "alias": "*hunter2",
+    "circle": "&a [*a]",
+    "infinity": ".inf",
+    "tag": "!!int hunter2",
+    "merge": "{<<: hunter2}",
+    "quote": '"hunter2',
+    "laughs": LAUGHS,
+    "depth": "[" * 20_000,
+}
+
+
+@pytest.fixture(autouse=True, params=["libyaml", "python"])
+def _parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "python":
+        monkeypatch.delattr(yaml, "CSafeLoader", raising=False)
+
+
+@pytest.mark.parametrize("text", READ)
+def test_values(text: str) -> None:
+    """When YAML readers disagree about a value, it should be what kubectl makes of it."""
+    assert json.dumps(kube_yaml.load(f"v: {text}")["v"]) == json.dumps(READ[text])
+
+
+@pytest.mark.parametrize("case", REFUSED)
+def test_refusals(case: str) -> None:
+    """When a file cannot be read, it should name the line and quote nothing."""
+    with pytest.raises(ValueError, match=r"^line 2, column") as raised:
+        kube_yaml.load(f"a: 1\nv: {REFUSED[case]}")
+    assert "hunter2" not in str(raised.value)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("text", ["---\r\n# none\r\n---\r\na: 😀\r\n---\r\n{}\r\n", '{\n\t"a": "\\ud83d\\ude00"}\n{}'])
+def test_files(text: str, encoding: str) -> None:
+    """When a file has several documents, in any encoding that kubectl takes, it should give those that are not empty."""
+    assert kube_yaml.load_all(text.encode(encoding)) == [{"a": "😀"}, {}]
+
+
+def test_dump() -> None:
+    """When a string looks like something else to either reader, it should be written in quotes."""
+    document = {word: word for word in ("y", "1e3", "089", "0o7", "=", "<<", "12:30", "2024-01-01", ".inf", "")}
+    text = kube_yaml.dump(document)
+    assert kube_yaml.load(text) == yaml.safe_load(text) == document

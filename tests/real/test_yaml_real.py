@@ -1,0 +1,51 @@
+"""kubectl judges the YAML reader."""
+
+from __future__ import annotations
+
+import json
+import random
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer.codec import kube_yaml
+from tests.codec.test_kube_yaml import READ, REFUSED
+
+pytestmark = pytest.mark.real
+
+HEAD = "apiVersion: example.test/v1\nkind: Widget\nmetadata: {name: a}\nspec:\n"
+
+
+@pytest.fixture
+def file(tmp_path: Path, core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("KUBECONFIG", str(core_kubeconfig))
+    return tmp_path / "widget.yaml"
+
+
+def by_kubectl(file: Path, data: bytes) -> Any:
+    file.write_bytes(data)
+    command = ["kubectl", "label", "--local", "-f", str(file), "-o", "json", "a=b"]
+    return json.loads(subprocess.run(command, capture_output=True, check=True, timeout=120).stdout)["spec"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+def test_values(file: Path, encoding: str) -> None:
+    """When a file has words that look almost like numbers, dates or booleans, it should be read as kubectl reads it."""
+    chance = random.Random(encoding)
+    pieces = [*"0011789._+-eExXobyNT~=é", ":3", "0x", "inf", "on", "2024-01-01"]
+    made = {"".join(chance.choices(pieces, k=chance.randint(1, 5))) for _ in range(5000)}
+    words = [*READ, *sorted(made - {".inf", "+.inf", "-.inf"})]
+    data = (HEAD + "".join(f"- {word}\n" for word in words)).encode(encoding)
+    for word, ours, theirs in zip(words, kube_yaml.load(data)["spec"], by_kubectl(file, data), strict=True):
+        assert (ours, isinstance(ours, bool)) == (theirs, isinstance(theirs, bool)), word
+    assert by_kubectl(file, (HEAD + kube_yaml.dump(words)).encode()) == words
+
+
+@pytest.mark.parametrize("case", REFUSED)
+def test_refusals(file: Path, case: str) -> None:
+    """When the reader refuses a file, kubectl should refuse it too."""
+    with pytest.raises(subprocess.CalledProcessError) as raised:
+        by_kubectl(file, f"{HEAD}- {REFUSED[case]}".encode())
+    assert b"error converting YAML to JSON" in raised.value.stderr
