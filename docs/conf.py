@@ -45,7 +45,7 @@ nitpick_ignore_regex = [
     (r"py:obj", r".*\.T_co"),
     (r"py:exc", r"[A-Z]\w*"),
     # What public classes are made from, and users never make themselves.
-    (r"py:class", r"(.*\.)?(Indexer|Content|Entry|Probed|Projection|History|Served|Writer)"),
+    (r"py:class", r"(.*\.)?(Cache|PerNamespace|Content|Entry|Probed|Projection|History|Served|Writer)"),
     (r"py:.*", r"([a-z_]+\.)*_[\w.]+"),
 ]
 

@@ -7,12 +7,14 @@ import inspect
 import logging
 import math
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from types import TracebackType
 from typing import Any, Self, TypeVar
 from weakref import WeakKeyDictionary
 
 from attrs import define, field
+
+from informer.errors import InformerError
 
 _log = logging.getLogger("informer.handlers")
 
@@ -86,11 +88,14 @@ class BackgroundTasks:
 
     With `start()` and `stop()`, for a host that has such methods itself: they may be called from any tasks. When a task
     fails, no caller is cancelled and nothing is raised; `stopped()` returns the exception.
+
+    A task that other code cancels has failed, too. A plain TaskGroup would go on without it.
     """
 
     _group: asyncio.TaskGroup = field(factory=asyncio.TaskGroup, init=False)
     _owner: asyncio.Task[Any] | None = field(default=None, init=False)
-    _left: bool = field(default=False, init=False)
+    _ending: bool = field(default=False, init=False)
+    _needed: set[asyncio.Task[None]] = field(factory=set, init=False)
     _host: asyncio.Task[None] | None = field(default=None, init=False)
     _stopping: asyncio.Event = field(factory=asyncio.Event, init=False)
     _stopped: asyncio.Event = field(factory=asyncio.Event, init=False)
@@ -152,27 +157,61 @@ class BackgroundTasks:
         return self._failure
 
     @property
-    def ending(self) -> bool:
-        """True once the body was left or is being cancelled; a cancellation before that comes from other code."""
-        return self._left or (self._owner is not None and self._owner.cancelling() > 0)
+    def entered(self) -> bool:
+        """True while the body runs."""
+        return self._owner is not None
 
-    def spawn(self, coroutine: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
-        """Run a task until the end of the group.
+    @property
+    def ending(self) -> bool:
+        """True once a task has failed, or the body was left or is being cancelled."""
+        return self._ending or (self._owner is not None and self._owner.cancelling() > 0)
+
+    def spawn(
+        self,
+        coroutine: Coroutine[Any, Any, None],
+        name: str,
+        on_end: Callable[[BaseException | None], None] = lambda _: None,
+    ) -> asyncio.Task[None]:
+        """Run a task until the end of the group. `on_end` gets its failure or None, even if it never began to run.
 
         Raises:
             RuntimeError: the group is ending.
         """
         try:
-            return self._group.create_task(coroutine, name=name)
+            task = self._group.create_task(coroutine, name=name)
         except RuntimeError:
             coroutine.close()  # before Python 3.13 a group that is ending leaves it open
             raise
+        self._needed.add(task)
+        task.add_done_callback(lambda done: on_end(self._check_end(done)))
+        return task
+
+    async def cancel(self, tasks: Collection[asyncio.Task[None]]) -> None:
+        """End some tasks, and wait for them; the others go on."""
+        self._needed.difference_update(tasks)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    def _check_end(self, task: asyncio.Task[None]) -> BaseException | None:
+        """Return the failure of a task that has ended; fail the group if other code has cancelled it."""
+        failure = None if task.cancelled() else task.exception()
+        if task.cancelled() and task in self._needed and not self.ending:
+            failure = self._failure = InformerError(
+                f"the task {task.get_name()!r} was cancelled by other code;"
+                " to end an informer, call stop() or leave the body of its `async with`"
+            )
+            self.spawn(_raise(failure), task.get_name())
+        self._needed.discard(task)
+        self._ending |= failure is not None
+        return failure
 
     async def __aexit__(
         self, _et: type[BaseException] | None, _e: BaseException | None, _tb: TracebackType | None
     ) -> None:
         """Cancel the tasks and wait for them."""
-        self._left, self._owner = True, None
+        self._ending, self._owner = True, None
         me = asyncio.current_task()
         assert me is not None
         cancelled_before = me.cancelling()
@@ -194,6 +233,10 @@ class BackgroundTasks:
         finally:
             leaving.__traceback__ = None
             self._stopped.set()
+
+
+async def _raise(error: BaseException) -> None:
+    raise error
 
 
 async def call_back(callback: Callable[[T], object], value: T, name: str) -> None:

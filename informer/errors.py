@@ -1,11 +1,16 @@
-"""The exceptions users see, and what the API server's refusals mean."""
+"""The exceptions users see, what the API server's refusals mean, and how errors of a user's function are logged."""
 
 from __future__ import annotations
 
 import copyreg
+import logging
 import traceback
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any
+
+from attrs import define, field
 
 if TYPE_CHECKING:
     from informer.problems import QuarantinedObject
@@ -30,6 +35,41 @@ def error_for_log(error: BaseException, *, sensitive: bool) -> BaseException:
     calls = traceback.extract_tb(error.__traceback__)
     where = "".join(f"\n  File {call.filename!r}, line {call.lineno}, in {call.name}" for call in calls)
     return InformerError(f"{type(error).__name__} (its message is not shown: the resource is sensitive){where}")
+
+
+@define(eq=False)
+class ErrorLog:
+    """Logs the errors of a user's function: the first of each cause with its traceback, then the 10th, the 100th, ...
+
+    One bug fails for every object, and 5,000 tracebacks would hide it. A cause is a type of error and a line of code.
+
+    Attributes:
+        sensitive: log no values of objects.
+    """
+
+    logger: logging.Logger
+    sensitive: bool = False
+    _times: Counter[tuple[str, str]] = field(factory=Counter, init=False)
+
+    def error(self, error: BaseException, message: str, *args: object, extra: Mapping[str, object]) -> None:
+        """Log an error, or only count it."""
+        cause = (type(error).__qualname__, _origin(error))
+        self._times[cause] += 1
+        times = self._times[cause]
+        if times == 1:
+            shown = error_for_log(error, sensitive=self.sensitive)
+            self.logger.error(message, *args, exc_info=shown, extra=extra)
+        elif str(times).rstrip("0") == "1":
+            text = "%s (%s for %d objects so far, in %s)"
+            self.logger.error(text, message % args, cause[0], times, cause[1], extra=extra)
+
+
+def _origin(error: BaseException) -> str:
+    """The file and line that raised an error."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_next is not None:
+        trace = trace.tb_next
+    return "no code" if trace is None else f"{PurePath(trace.tb_frame.f_code.co_filename).name}:{trace.tb_lineno}"
 
 
 class ApiError(InformerError):

@@ -8,6 +8,7 @@ from typing import Any, Self, TypeVar, overload
 
 from attrs import evolve, fields_dict, frozen
 
+from informer import waiting
 from informer._aio import BackgroundTasks
 from informer.cache.handlers import require_takes
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
@@ -17,18 +18,19 @@ from informer.client.shard import Shard, require_shard
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import ListerWatcher
-from informer.namespaces import NamespacesInformer
 from informer.objects import KubeObject
+from informer.options import InformerOptions
 from informer.problems import QuarantinedObject
 from informer.resource import Resource, require_namespace, require_resource
+from informer.scope import PerNamespace
 from informer.selectors import require_selector
-from informer.shared_informer import InformerOptions, SharedInformer, wait_for_all
+from informer.shared_informer import SharedInformer
 
 T = TypeVar("T")
 
 
 @frozen
-class _Scope:
+class _Selection:
     """The objects that an informer follows."""
 
     resource: Resource
@@ -50,7 +52,7 @@ class _Scope:
 
 @frozen
 class _Decoding:
-    """The way in which an informer reads the objects in its scope."""
+    """The way in which an informer reads the objects in its selection."""
 
     decode: Callable[[KubeObject], object] | None
     checks: tuple[Check, ...]
@@ -111,7 +113,7 @@ class InformerFactory:
         self._on_failure = on_failure
         self._lifetime = BackgroundTasks()
         self._used = False
-        self._informers: dict[_Scope, tuple[_Decoding, SharedInformer[Any]]] = {}
+        self._informers: dict[_Selection, tuple[_Decoding, SharedInformer[Any]]] = {}
 
     async def __aenter__(self) -> Self:
         """Start the factory; informers start when they are asked for.
@@ -195,7 +197,7 @@ class InformerFactory:
         metadata_only: bool = False,
         managed_fields: bool = True,
     ) -> SharedInformer[Any]:
-        """Return the running informer of a resource in a scope; the same one when called again.
+        """Return the running informer of a resource and a selection; the same one when called again.
 
         Args:
             resource: what to follow.
@@ -214,7 +216,7 @@ class InformerFactory:
 
         Raises:
             RuntimeError: the factory was not entered, or has ended.
-            ValueError: the same scope was asked for with another `decode` or other `checks`; a namespace that cannot
+            ValueError: the same selection was asked for with another `decode` or other `checks`; a namespace that cannot
                 be; a check outside `metadata` together with `metadata_only`.
             TypeError: no Resource, a namespace or selector that is no text, no Shard, a single check instead of several.
         """
@@ -228,48 +230,49 @@ class InformerFactory:
         require_selector("label_selector", label_selector)
         require_selector("field_selector", field_selector)
         require_shard(shard)
-        scope = _Scope(resource, _one_or_several(namespace), label_selector, field_selector, shard)
+        selection = _Selection(resource, _one_or_several(namespace), label_selector, field_selector, shard)
         decoding = _Decoding(decode, as_checks(checks), metadata_only, managed_fields)
         if metadata_only:
             require_metadata_checks(decoding.checks)  # here, since behind a `wrap` the source cannot be recognised
-        known = self._informers.get(scope)
+        known = self._informers.get(selection)
         if known is not None:
             different = [name for name in fields_dict(_Decoding) if getattr(known[0], name) != getattr(decoding, name)]
             if different:
                 raise ValueError(
-                    f"there is an informer of {resource} ({str(scope) or 'everything'}) with other {' and '.join(different)}; "
+                    f"there is an informer of {resource} ({str(selection) or 'everything'}) with other {' and '.join(different)}; "
                     "use the same, or another factory"
                 )
             return known[1]
 
-        informer = self._make(scope, decoding)
+        informer = self._make(selection, decoding)
         informer.start_in(self._lifetime)
-        self._informers[scope] = (decoding, informer)
+        self._informers[selection] = (decoding, informer)
         return informer
 
-    def _make(self, scope: _Scope, decoding: _Decoding) -> SharedInformer[Any]:
-        if isinstance(scope.namespace, str):
-            return SharedInformer(self._source(scope, decoding, scope.namespace), options=self._options_of(scope))
-        return NamespacesInformer(
-            scope.resource,
-            scope.namespace,
-            lambda namespace: self._source(scope, decoding, namespace),
-            options=self._options_of(scope),
-            options_of=lambda namespace: self._options_of(evolve(scope, namespace=namespace)),
+    def _make(self, selection: _Selection, decoding: _Decoding) -> SharedInformer[Any]:
+        if isinstance(selection.namespace, str):
+            return SharedInformer(
+                self._source(selection, decoding, selection.namespace), options=self._options_of(selection)
+            )
+        sources = PerNamespace(
+            selection.namespace,
+            lambda namespace: self._source(selection, decoding, namespace),
+            lambda namespace: self._options_of(evolve(selection, namespace=namespace)),
         )
+        return SharedInformer(sources, options=self._options_of(selection))
 
-    def _options_of(self, scope: _Scope) -> InformerOptions:
-        return evolve(self._options, name=f"{self._options.name} {scope}".strip())
+    def _options_of(self, selection: _Selection) -> InformerOptions:
+        return evolve(self._options, name=f"{self._options.name} {selection}".strip())
 
-    def _source(self, scope: _Scope, decoding: _Decoding, namespace: str) -> ListerWatcher[Any]:
+    def _source(self, selection: _Selection, decoding: _Decoding, namespace: str) -> ListerWatcher[Any]:
         """The source of one namespace, or of all: a client, then `wrap`, then the degraded mode."""
         source: ListerWatcher[KubeObject] = ApiListerWatcher(
             self._api,
-            scope.resource,
+            selection.resource,
             namespace=namespace,
-            label_selector=scope.label_selector,
-            field_selector=scope.field_selector,
-            shard=scope.shard,
+            label_selector=selection.label_selector,
+            field_selector=selection.field_selector,
+            shard=selection.shard,
             metadata_only=decoding.metadata_only,
             managed_fields=decoding.managed_fields,
             on_unauthorized=self._on_unauthorized,
@@ -295,7 +298,7 @@ class InformerFactory:
         Raises:
             SyncError: names every informer that is not synced, and its last error.
         """
-        await wait_for_all(self.informers, timeout)
+        await waiting.for_sync_of_all([scope for one in self.informers for scope in one.scopes.values()], timeout)
 
     @property
     def informers(self) -> Sequence[SharedInformer[Any]]:

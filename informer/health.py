@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Literal, TypeAlias
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 State: TypeAlias = Literal["starting", "live", "stale", "failing", "stopped"]
+_BEST_FIRST = ("live", "starting", "stale", "failing", "stopped")
 
 
 @frozen
@@ -32,6 +33,8 @@ class Health:
         consecutive_failures: failed requests since the last answer that proved the server healthy.
         all_withheld: there are several objects, and all are withheld. Then a check or `decode` is wrong rather than
             each object.
+        namespaces: the health of each namespace, for an informer of several; otherwise empty. The whole has the state and
+            the error of the worst.
     """
 
     state: State
@@ -43,6 +46,27 @@ class Health:
     last_error_at: datetime | None
     consecutive_failures: int
     all_withheld: bool = False
+    namespaces: Mapping[str, Health] = field(factory=dict, kw_only=True, eq=False, repr=False)
+
+
+def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, empty: bool, ended: bool) -> Health:
+    """Return the health of an informer of several namespaces; the keywords describe the whole."""
+    if not namespaces:  # the last one was removed: there is nothing to follow, and nothing is missing
+        return Health("stopped" if ended else "live", True, True, 0, 0.0, None, None, 0)
+    name, worst = max(
+        namespaces.items(), key=lambda one: (_BEST_FIRST.index(one[1].state), one[1].seconds_since_contact)
+    )
+    quarantined = sum(health.quarantined for health in namespaces.values())
+    return evolve(
+        worst,
+        synced=synced,
+        complete=complete,
+        quarantined=quarantined,
+        seconds_since_contact=max(health.seconds_since_contact for health in namespaces.values()),
+        last_error=worst.last_error and f"in {name}: {worst.last_error}",
+        all_withheld=quarantined > 1 and empty,  # a few bad objects of one tenant say nothing about the check
+        namespaces=namespaces,
+    )
 
 
 @define
@@ -57,7 +81,6 @@ class ConnectionStatus:
         last_contact: when the cache was last confirmed, or one of the first two watches since was opened.
         failures: failed requests in a row.
         failing: the latest request failed.
-        cause: the bug that ended the informer.
     """
 
     clock: Callable[[], float]
@@ -69,7 +92,6 @@ class ConnectionStatus:
     failing: bool = field(default=False, init=False)
     last_error: BaseException | None = field(default=None, init=False)
     last_error_at: datetime | None = field(default=None, init=False)
-    cause: BaseException | None = field(default=None, init=False)
     _opened: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -104,7 +126,7 @@ class ConnectionStatus:
 
     def ended_by(self, error: BaseException) -> None:
         """Note the bug that ended the informer."""
-        self.cause = self.last_error = error
+        self.last_error = error
         self.last_error_at = self.now()
 
     @property

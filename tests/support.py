@@ -102,7 +102,7 @@ class Bench:
         """One more handler's queue; a late one begins with what is there."""
         queue: DeltaQueue[KubeObject] = DeltaQueue(self._max_backlog)
         if self.cache.synced:
-            queue.snapshot(self.cache.indexer.state)
+            queue.snapshot(self.cache.state)
         self.cache.handlers.attach(queue)
         return queue
 
@@ -119,13 +119,13 @@ class Bench:
 
     @property
     def names(self) -> list[str]:
-        return sorted(f"{item.object.name} {item.resource_version}" for item in self.cache.indexer.state.items.values())
+        return sorted(f"{item.object.name} {item.resource_version}" for item in self.cache.state.items.values())
 
     @property
     def quarantined(self) -> list[str]:
         return sorted(
             f"{key.rpartition('/')[2]} {held.withheld.resource_version}"
-            for key, held in self.cache.indexer.state.quarantined.items()
+            for key, held in self.cache.state.quarantined.items()
         )
 
 

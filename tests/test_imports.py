@@ -17,15 +17,17 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 
 # The folders and modules of `informer`, from the ground up. Each may import what stands in a row above it, and its own folder.
 LAYERS = [
-    ["codec", "resource", "selectors", "errors", "_aio"],
-    ["objects"],
+    ["codec", "resource", "selectors", "errors"],
+    ["objects", "_aio"],
     ["fix_commands"],
     ["problems"],
     ["listerwatcher", "changes", "health", "metrics"],
     ["checks"],
     ["client", "cache", "degraded", "probes"],
+    ["options"],
+    ["scope"],
+    ["waiting"],
     ["shared_informer"],
-    ["namespaces"],
     ["factory"],
     ["controller"],
     ["__init__"],

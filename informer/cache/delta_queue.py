@@ -4,36 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Generic, Self, TypeAlias, TypeVar
-
-from msgspec import Struct
+from collections.abc import Callable, Iterator, Sequence
+from typing import Generic, Self, TypeVar
 
 from informer._aio import TimeSlice
+from informer.cache.state import Delta, ListDeltas, State
 from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.errors import InformerError
 from informer.listerwatcher import Item
 
-if TYPE_CHECKING:
-    from informer.cache.store import State
-
 T = TypeVar("T")
-
-
-class Delta(Struct, Generic[T], gc=False, eq=False):
-    """One change of one object, on its way to a handler. Not tracked by the cyclic collector, as a relist makes many.
-
-    `was_withheld`: the object was good once, and withheld until this change. The store sets it on a delete, which is
-    then only for handlers that were told of the good state; a queue sets it on every change whose handler was.
-    """
-
-    key: str
-    change: Change[T]
-    was_withheld: bool = False
-
-
-# The changes of a complete list, by their type, in the order in which handlers are told.
-ListDeltas: TypeAlias = Mapping[type, Sequence[Delta[T]]]
 
 
 class DeltaQueue(Generic[T]):

@@ -7,21 +7,20 @@ import inspect
 import logging
 import threading
 import weakref
-from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Executor, Future
 from contextvars import ContextVar, copy_context
 from functools import partial
-from pathlib import PurePath
 from queue import SimpleQueue
 from typing import Any, Generic, Protocol, TypeVar
 
 from attrs import define, field, frozen
 
-from informer._aio import TimeSlice
-from informer.cache.delta_queue import Delta, DeltaQueue, ListDeltas
+from informer._aio import BackgroundTasks, TimeSlice
+from informer.cache.delta_queue import DeltaQueue
+from informer.cache.state import Delta, ListDeltas
 from informer.changes import Added, Change, Quarantined, Removed, Updated
-from informer.errors import InformerError, SyncError, error_for_log
+from informer.errors import ErrorLog, InformerError, SyncError
 from informer.problems import QuarantinedObject
 
 _log = logging.getLogger("informer.handlers")
@@ -105,71 +104,6 @@ class Callbacks(Generic[T]):
         return found
 
 
-@define(eq=False)
-class ShutdownState:
-    """Tells the cancellations that end the informer from those by other code, which are errors.
-
-    Attributes:
-        owner: the task whose cancellation ends the informer; it only waits for the others.
-    """
-
-    owner: asyncio.Task[Any] | None = None
-    _begun: bool = field(default=False, init=False)
-
-    def begin(self) -> None:
-        """Note that the informer ends. Called before its tasks are cancelled, so that they know why."""
-        self._begun = True
-
-    @property
-    def under_way(self) -> bool:
-        """True once the informer ends, be it that its owner was cancelled and has not run since."""
-        return self._begun or (self.owner is not None and self.owner.cancelling() > 0)
-
-    def stray_cancellation(self, remark: str = "") -> InformerError:
-        """End the informer, since other code has cancelled the present task, and return the error to raise.
-
-        A TaskGroup takes no notice of such a cancellation, and the informer would go on without that task.
-        """
-        self.begin()
-        task = asyncio.current_task()
-        return InformerError(f"the task {task.get_name() if task else ''!r} was cancelled by other code{remark}")
-
-
-@define(eq=False)
-class ErrorLog:
-    """Logs the errors of a user's function: the first of each cause with its traceback, then the 10th, the 100th, ...
-
-    One bug fails for every object, and 5,000 tracebacks would hide it. A cause is a type of error and a line of code.
-
-    Attributes:
-        sensitive: log no values of objects.
-    """
-
-    logger: logging.Logger
-    sensitive: bool = False
-    _times: Counter[tuple[str, str]] = field(factory=Counter, init=False)
-
-    def error(self, error: BaseException, message: str, *args: object, extra: Mapping[str, object]) -> None:
-        """Log an error, or only count it."""
-        cause = (type(error).__qualname__, _origin(error))
-        self._times[cause] += 1
-        times = self._times[cause]
-        if times == 1:
-            shown = error_for_log(error, sensitive=self.sensitive)
-            self.logger.error(message, *args, exc_info=shown, extra=extra)
-        elif str(times).rstrip("0") == "1":
-            text = "%s (%s for %d objects so far, in %s)"
-            self.logger.error(text, message % args, cause[0], times, cause[1], extra=extra)
-
-
-def _origin(error: BaseException) -> str:
-    """The file and line that raised an error."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    return "no code" if trace is None else f"{PurePath(trace.tb_frame.f_code.co_filename).name}:{trace.tb_lineno}"
-
-
 # The handler in whose call this code runs, and the number of the call. The tasks and threads that a call starts inherit
 # it, and may outlast the informer: hence a weak reference.
 _current_call: ContextVar[tuple[weakref.ref[Handler[Any]], int] | None] = ContextVar("informer_call", default=None)
@@ -192,7 +126,7 @@ class Handler(Generic[T]):
     in_thread: bool = False
     errors: ErrorLog = field(factory=lambda: ErrorLog(_log))
     on_removed: Callable[[Handler[T]], None] = field(default=lambda _: None)
-    shutdown: ShutdownState = field(factory=ShutdownState)
+    _group: BackgroundTasks = field(init=False, repr=False)
     call: Delta[T] | None = field(default=None, init=False)
     _calls: int = field(default=0, init=False)
     _task: asyncio.Task[None] | None = field(default=None, init=False)
@@ -259,9 +193,10 @@ class Handler(Generic[T]):
         """True while the call of that number lasts."""
         return self.call is not None and self._calls == number
 
-    def start(self, tasks: asyncio.TaskGroup) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Begin to make calls, in a task of the informer."""
-        self._task = tasks.create_task(self._run(), name=f"handler {self.name}")
+        self._group = tasks
+        self._task = tasks.spawn(self._run(), name=f"handler {self.name}")
 
     async def _run(self) -> None:
         time_slice = TimeSlice()
@@ -269,12 +204,8 @@ class Handler(Generic[T]):
             while await self.queue.wait():
                 await self._deliver(time_slice)
         except asyncio.CancelledError:
-            if self._removed or self.shutdown.under_way:
+            if not self._removed:
                 raise
-            raise self.shutdown.stray_cancellation() from None
-        except BaseException:
-            self.shutdown.begin()  # a bug here, or a SystemExit from a call
-            raise
         finally:
             self.call = None
             if self._thread is not None:
@@ -293,7 +224,7 @@ class Handler(Generic[T]):
                 unfinished = self._call(function, arguments, delta)
                 if unfinished is not None:  # to await each call would cost as much as the call
                     await self._finish(unfinished, delta)
-                if self.shutdown.under_way:
+                if self._group.ending:
                     raise asyncio.CancelledError  # once more, since the call may have suppressed it
                 if self._removed:
                     return
@@ -332,7 +263,7 @@ class Handler(Generic[T]):
             elif self.in_thread and inspect.isawaitable(result):
                 await result
         except asyncio.CancelledError as error:
-            if self.shutdown.under_way or self._removed:
+            if self._group.ending or self._removed:
                 raise
             while self._task is not None and self._task.cancelling():
                 self._task.uncancel()  # a handler that cancels itself has failed, and the next change follows
@@ -450,24 +381,27 @@ class DaemonThread(Executor):
 
 
 class HandlerRegistry(Generic[T]):
-    """The handlers of one informer, and the queues of its `changes()` iterators."""
+    """The handlers of one informer, and the queues of its `changes()` iterators.
+
+    Attributes:
+        awaited_lists: how many first lists must still come before a handler can be synced.
+    """
 
     def __init__(self) -> None:
-        self.shutdown = ShutdownState()
+        self.awaited_lists = 0
         self._queues: list[DeltaQueue[T]] = []
         self.registered: list[Handler[T]] = []
-        self.tasks: asyncio.TaskGroup | None = None
+        self._tasks: BackgroundTasks | None = None
 
-    def start(self, tasks: asyncio.TaskGroup) -> None:
+    def start(self, tasks: BackgroundTasks) -> None:
         """Start the handlers; those added later start at once."""
-        self.tasks = tasks
-        self.shutdown.owner = asyncio.current_task()
+        self._tasks = tasks
         for handler in self.registered:
             handler.start(tasks)
 
     def stop(self) -> None:
         """Close all queues, so that handlers and iterators end."""
-        self.tasks = self.shutdown.owner = None
+        self._tasks = None
         for handler in self.registered:
             handler.close()
         for queue in self._queues:
@@ -485,11 +419,10 @@ class HandlerRegistry(Generic[T]):
     def add(self, handler: Handler[T]) -> None:
         """Add a handler; it starts at once when the informer runs."""
         handler.on_removed = self._forget
-        handler.shutdown = self.shutdown
         self.attach(handler.queue)
         self.registered.append(handler)
-        if self.tasks is not None:
-            handler.start(self.tasks)
+        if self._tasks is not None:
+            handler.start(self._tasks)
 
     def _forget(self, handler: Handler[T]) -> None:
         self.detach(handler.queue)
@@ -501,10 +434,11 @@ class HandlerRegistry(Generic[T]):
         for queue in self._queues:
             queue.put(deltas)
 
-    def put_list(self, deltas: ListDeltas[T], *, initial: bool) -> None:
-        """Tell every handler of what a complete list has changed in the store."""
+    def put_list(self, deltas: ListDeltas[T], *, awaited: bool) -> None:
+        """Tell every handler of what a complete list has changed in the store; `awaited`: it is one of `awaited_lists`."""
+        self.awaited_lists -= awaited
         for queue in self._queues:
-            queue.put_list(deltas, initial=initial)
+            queue.put_list(deltas, initial=awaited and not self.awaited_lists)
 
     @property
     def backlog(self) -> int:

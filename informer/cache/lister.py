@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable, Collection, ItemsView, Iterator, KeysView, Sequence, ValuesView
+from collections.abc import Collection, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
 from typing import Generic, TypeVar
 
-from informer.cache.store import IndexData, Indexer, State
-from informer.errors import IncompleteError, NotFoundError, NotSyncedError, QuarantinedError
+from informer.cache.state import IndexData, State
+from informer.cache.store import Cache
+from informer.errors import IncompleteError, NotFollowedError, NotFoundError, NotSyncedError, QuarantinedError
 from informer.listerwatcher import Item
 from informer.objects import make_key
 from informer.problems import QuarantinedObject
@@ -26,28 +27,45 @@ class Lister(Generic[T]):
     Every read answers from one state. Before the first sync every read raises NotSyncedError, since an empty cache
     would answer "not found" to everything. A withheld object is neither returned nor absent: reading it by name raises
     QuarantinedError.
+
+    With several namespaces, a read of one needs only that one to be synced, and a read of all needs all. A read of a
+    namespace that is not among them raises NotFollowedError.
     """
 
-    def __init__(self, indexer: Indexer[T], resource: Resource, synced: Callable[[], bool]) -> None:
-        self._indexer = indexer
+    def __init__(self, resource: Resource, caches: Mapping[str, Cache[T]]) -> None:
         self._resource = resource
-        self._synced = synced
+        self._caches = caches  # by namespace; the informer adds and removes them, perhaps in another thread
+        self._only = caches.get("")  # unless the informer was made for several namespaces
 
-    def _state(self) -> State[T]:
-        if not self._synced():
-            raise NotSyncedError(f"{self._resource} is not synced yet; await wait_for_sync() before reading")
-        return self._indexer.state
+    def _followed(self) -> dict[str, Cache[T]]:
+        """The caches, without those of namespaces that are still being added."""
+        return {namespace: cache for namespace, cache in {**self._caches}.items() if cache.awaited or cache.synced}
+
+    def _states(self, namespace: str | None = None) -> Sequence[State[T]]:
+        """The states that answer for one namespace, or for all."""
+        cache = self._only or (None if namespace is None else self._caches.get(namespace))
+        if cache is not None and cache.synced:
+            return (cache.state,)
+        caches = self._followed()
+        if namespace is not None and self._only is None:
+            if namespace not in caches:
+                followed = ", ".join(sorted(caches)) or "no namespace"
+                raise NotFollowedError(f"{self._resource} is followed in {followed}, and not in {namespace!r}")
+            caches = {namespace: caches[namespace]}
+        if late := [name for name, cache in caches.items() if not cache.synced]:
+            where = "" if self._only else f" in {', '.join(late)}"
+            raise NotSyncedError(f"{self._resource} is not synced yet{where}; await wait_for_sync() before reading")
+        return [cache.state for cache in caches.values()]
 
     @property
     def synced(self) -> bool:
         """True once the first list is in the cache; until then, reads raise."""
-        return self._synced()
+        return self._only.synced if self._only else all(cache.synced for cache in self._followed().values())
 
     @property
     def complete(self) -> bool:
         """True if what is not found here does not exist: synced, nothing withheld, every item with a usable key."""
-        state = self._indexer.state
-        return self._synced() and not state.quarantined and not state.unidentifiable
+        return self._only.complete if self._only else all(cache.complete for cache in self._followed().values())
 
     def get(self, name: str, *, namespace: str = "") -> T:
         """One object.
@@ -61,8 +79,8 @@ class Lister(Generic[T]):
             QuarantinedError: it exists and cannot be read (no KeyError: absent and unreadable are different facts).
             NotSyncedError: before the first sync.
         """
-        state = self._state()
         key = make_key(namespace, name)
+        (state,) = self._states(None if self._only else key.rpartition("/")[0])
         moves = -1
         while moves != state.moves:  # or the writer's thread has moved it between the two look-ups: look again
             moves = state.moves
@@ -90,12 +108,14 @@ class Lister(Generic[T]):
             NotSyncedError: before the first sync.
             ValueError: `label_selector` is not a label selector.
         """
-        state = self._state()
+        states = self._states(namespace or None)
         if require_complete:
-            _require_complete(state, [entry.key for entry in _withheld(state, namespace, label_selector)])
-        items = _in_namespace(state, namespace)
+            _require_complete(states, namespace, label_selector)
+        items: builtins.list[Item[T]] = []
+        for state in states:  # each in one step: the writer may be at work in another thread
+            items += (state.namespaces.get(namespace, {}) if namespace else state.items).values()
         if require_complete:  # once more, since the writer's thread may have withheld one before the items were read
-            _require_complete(state, [entry.key for entry in _withheld(state, namespace, label_selector)])
+            _require_complete(states, namespace, label_selector)
         if label_selector:
             matches = compile_label_selector(require_selector("label_selector", label_selector))
             return [item.object for item in items if matches(item.labels)]
@@ -111,18 +131,21 @@ class Lister(Generic[T]):
             TypeError: the value is no string, so that no object can be under it.
             IncompleteError, NotSyncedError: as `list`.
         """
-        state = self._state()
+        states = self._states()
         if not isinstance(value, str):
             raise TypeError(
                 f"the values of index {index!r} are strings, not {value!r:.200}; write str(…) here and there"
             )
-        buckets = _index(index, state).buckets
         if require_complete:
-            _require_complete(state, [*state.quarantined])
-        bucket = buckets.get(value)
-        found = [] if bucket is None else [*bucket.values()]
+            for state in states:
+                _index(index, state)  # a wrong name comes first
+            _require_complete(states)
+        found: builtins.list[Item[T]] = []
+        for state in states:
+            if bucket := _index(index, state).buckets.get(value):
+                found += bucket.values()
         if require_complete:
-            _require_complete(state, [*state.quarantined])  # as in `list`
+            _require_complete(states)  # as in `list`
         return [item.object for item in found]
 
     def index_values(self, index: str, /) -> Collection[str]:
@@ -132,8 +155,7 @@ class Lister(Generic[T]):
             KeyError: there is no index of that name.
             NotSyncedError: before the first sync.
         """
-        state = self._state()
-        return [*_index(index, state).buckets]
+        return [*_union([_index(index, state).buckets for state in self._states()])]
 
     def withheld(self, *, namespace: str | None = None, label_selector: str = "") -> Sequence[QuarantinedObject]:
         """The objects in scope that exist and cannot be read, with their problems.
@@ -141,7 +163,7 @@ class Lister(Generic[T]):
         Raises:
             NotSyncedError: before the first sync.
         """
-        return _withheld(self._state(), namespace, label_selector)
+        return _withheld(self._states(namespace or None), namespace, label_selector)
 
     def __getitem__(self, key: str, /) -> T:
         """The object with that key, `namespace/name`; raises as `get`."""
@@ -167,7 +189,7 @@ class Lister(Generic[T]):
 
     def keys(self) -> KeysView[str]:
         """The keys of all objects in the cache, as they are now; withheld ones are not among them. O(objects)."""
-        return self._state().items.copy().keys()
+        return _union([state.items for state in self._states()]).keys()
 
     def values(self) -> ValuesView[T]:
         """All objects in the cache, as they are now. O(objects)."""
@@ -178,7 +200,7 @@ class Lister(Generic[T]):
         return self._objects().items()
 
     def _objects(self) -> dict[str, T]:
-        return {key: item.object for key, item in self._state().items.copy().items()}
+        return {key: item.object for key, item in _union([state.items for state in self._states()]).items()}
 
     def __len__(self) -> int:
         """The number of objects in the cache.
@@ -186,7 +208,10 @@ class Lister(Generic[T]):
         Raises:
             NotSyncedError: before the first sync.
         """
-        return len(self._state().items)
+        size = 0
+        for state in self._states():
+            size += len(state.items)
+        return size
 
     def __bool__(self) -> bool:  # a lister of an empty cache is still a lister
         return True
@@ -230,16 +255,16 @@ def _index(name: str, state: State[T]) -> IndexData[T]:
     return index
 
 
-def _in_namespace(state: State[T], namespace: str | None) -> builtins.list[Item[T]]:
-    # Taken as a list in one step: the writer may be at work in another thread.
-    if not namespace:
-        return [*state.items.values()]
-    bucket = state.namespaces.get(namespace)
-    return [] if bucket is None else [*bucket.values()]
+def _union(parts: Sequence[dict[str, T]]) -> dict[str, T]:
+    """A copy of all parts; each is taken in one step."""
+    union = parts[0].copy() if parts else {}
+    for part in parts[1:]:
+        union |= part
+    return union
 
 
-def _withheld(state: State[T], namespace: str | None, label_selector: str) -> builtins.list[QuarantinedObject]:
-    entries = [quarantined.withheld.entry for quarantined in [*state.quarantined.values()]]
+def _withheld(states: Sequence[State[T]], namespace: str | None, label_selector: str) -> Sequence[QuarantinedObject]:
+    entries = [quarantined.withheld.entry for state in states for quarantined in [*state.quarantined.values()]]
     if namespace:
         entries = [entry for entry in entries if entry.key.startswith(f"{namespace}/")]
     if label_selector:
@@ -248,9 +273,9 @@ def _withheld(state: State[T], namespace: str | None, label_selector: str) -> bu
     return entries
 
 
-def _require_complete(state: State[T], withheld: builtins.list[str]) -> None:
-    if withheld:
+def _require_complete(states: Sequence[State[T]], namespace: str | None = None, label_selector: str = "") -> None:
+    if withheld := [entry.key for entry in _withheld(states, namespace, label_selector)]:
         shown = ", ".join(withheld[:5]) + (", …" if len(withheld) > 5 else "")
         raise IncompleteError(f"{len(withheld)} objects in scope cannot be read: {shown}", withheld)
-    if state.unidentifiable:
-        raise IncompleteError(f"{state.unidentifiable} objects have no usable key and may be in scope")
+    if unidentifiable := sum(state.unidentifiable for state in states):
+        raise IncompleteError(f"{unidentifiable} objects have no usable key and may be in scope")

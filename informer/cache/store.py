@@ -1,27 +1,21 @@
-"""The cache: objects, their indexes and what is withheld; one writer, any number of readers, also from other threads.
-
-A reader takes one reference to the current state and reads it with single dictionary operations, which other threads
-cannot interrupt; a relist builds a whole new state aside and swaps it in, so a reader sees all of it or nothing.
-"""
+"""The one writer of a state, and the callers that wait for it."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
-from attrs import define, field
-
-from informer._aio import TimeSlice
-from informer.cache.delta_queue import Delta
-from informer.cache.handlers import ErrorLog, HandlerRegistry
+from informer._aio import BackgroundTasks, TimeSlice
+from informer.cache.handlers import HandlerRegistry
 from informer.cache.reflector_state import is_decimal, is_older
-from informer.changes import Added, Change, Quarantined, Removed, Updated
+from informer.cache.state import Delta, IndexData, State, StorePendingList
+from informer.changes import Added, Quarantined, Removed, Updated
+from informer.errors import ErrorLog
 from informer.listerwatcher import Bookmark, Deleted, Item, Withheld
 from informer.metrics import Recorder
-from informer.objects import KubeObject, same_content
 
 _log = logging.getLogger("informer.store")
 
@@ -36,383 +30,26 @@ _RELEASED_AT_ONCE = 100
 _INDEXED_AT_ONCE = 100
 
 
-@define(eq=False)
-class QuarantinedItem(Generic[T]):
-    """A withheld object, and the last good state of it that the store had."""
-
-    withheld: Withheld
-    last_good: Item[T] | None
-
-
-@define(eq=False)
-class State(Generic[T]):
-    """Everything a reader may look at; replaced as a whole by a relist.
-
-    Attributes:
-        items: the good objects, by key.
-        quarantined: the withheld ones, by key.
-        namespaces: the good objects of each namespace, by key.
-        indexes: by name.
-        unidentifiable: objects without a usable key.
-        moves: how often an object went from `items` to `quarantined` or back. A reader in another thread that finds a
-            key in neither looks again if one has.
-    """
-
-    items: dict[str, Item[T]] = field(factory=dict)
-    quarantined: dict[str, QuarantinedItem[T]] = field(factory=dict)
-    namespaces: dict[str, dict[str, Item[T]]] = field(factory=dict)
-    indexes: dict[str, IndexData[T]] = field(factory=dict)
-    unidentifiable: int = 0
-    moves: int = 0
-
-    def get(self, key: str) -> Item[T] | QuarantinedItem[T] | None:
-        """The object under a key, good or withheld; None when there is none."""
-        item = self.items.get(key)
-        return self.quarantined.get(key) if item is None else item
-
-    def put(self, item: Item[T]) -> None:
-        """Store an object in place of an older one."""
-        key = item.key
-        self.items[key] = item
-        namespace = key.rpartition("/")[0]
-        bucket = self.namespaces.get(namespace)
-        if bucket is None:
-            bucket = self.namespaces[namespace] = {}
-        bucket[key] = item
-        for index in self.indexes.values():
-            index.put(item)
-
-    def drop(self, key: str) -> None:
-        """Remove an object; nothing happens when there is none."""
-        if self.items.pop(key, None) is None:
-            return
-        namespace = key.rpartition("/")[0]
-        bucket = self.namespaces[namespace]
-        del bucket[key]
-        if not bucket:
-            del self.namespaces[namespace]
-        for index in self.indexes.values():
-            index.drop(key)
-
-
-@define(eq=False)
-class IndexData(Generic[T]):
-    """The objects of a store by the values that a user's function has for them.
-
-    Attributes:
-        name: of the index, for log lines.
-        values: the user's function.
-        errors: where its errors are logged.
-        complete: every object of the store has been looked at.
-        buckets: value to key to object.
-        by_key: key to values.
-        failed: key to the version whose failure was counted.
-    """
-
-    name: str
-    values: Callable[[T], Iterable[str]]
-    errors: ErrorLog = field(factory=lambda: ErrorLog(_log))
-    complete: bool = field(default=True, kw_only=True)
-    buckets: dict[str, dict[str, Item[T]]] = field(factory=dict)
-    by_key: dict[str, tuple[str, ...]] = field(factory=dict)
-    failed: dict[str, str] = field(factory=dict)
-
-    def empty_copy(self) -> IndexData[T]:
-        """The same index over nothing."""
-        return IndexData(self.name, self.values, self.errors, failed=self.failed)
-
-    def put(self, item: Item[T]) -> None:
-        """Put an object under its values, and under no others."""
-        key = item.key
-        try:
-            found = _strings(self.name, self.values(item.object))
-        except Exception as error:  # noqa: BLE001 - a user's function may raise anything, and it is logged
-            # Stored and unindexed: a bug in one index function must not take an object from every reader.
-            logged = self.failed.get(key)
-            self.drop(key)
-            self.failed[key] = item.resource_version
-            if logged != item.resource_version:
-                message = "index %r cannot be computed for %s; the object is under no value of it"
-                self.errors.error(error, message, self.name, key, extra={"key": key})
-            return
-        if self.failed:
-            self.failed.pop(key, None)
-        before = self.by_key.get(key, ())
-        # Put first, then remove: another thread must at all times find an object under a value that it keeps.
-        for value in found:
-            self.buckets.setdefault(value, {})[key] = item
-        for value in before:
-            if value not in found:
-                self._leave(value, key)
-        if found:
-            self.by_key[key] = found
-        elif before:
-            del self.by_key[key]
-
-    def drop(self, key: str) -> None:
-        """Remove an object."""
-        for value in self.by_key.pop(key, ()):
-            self._leave(value, key)
-        self.failed.pop(key, None)
-
-    def _leave(self, value: str, key: str) -> None:
-        bucket = self.buckets.get(value)
-        if bucket is not None and bucket.pop(key, None) is not None and not bucket:
-            del self.buckets[value]  # an empty bucket goes too (kubernetes#84959)
-
-
-def _strings(index: str, found: Any) -> tuple[str, ...]:
-    """The values that an index function has returned; None stands for no value.
-
-    Raises:
-        TypeError: something else. No text is quoted: it is logged, and may be a Secret's.
-    """
-    if found is None:
-        return ()
-    wanted = f"the function of index {index!r} returns a list of strings"
-    if isinstance(found, str):
-        raise TypeError(f"{wanted}, not a string; write [value]")
-    if isinstance(found, Mapping):  # kopf's {value: result}, whose results would be lost
-        raise TypeError(f"{wanted}, not a dict; an object is found as a whole, so write [value]")
-    values = tuple(found)
-    for value in values:
-        if not isinstance(value, str):
-            shown = repr(value) if isinstance(value, int | float | None) else f"a value of type {type(value).__name__}"
-            raise TypeError(f"{wanted}, and {shown} is none; write str(…)")
-    return values
-
-
-class Indexer(Generic[T]):
-    """client-go's Indexer: objects by key, by namespace and by any index, plus what is withheld.
-
-    Args:
-        sensitive: log nothing that an index function may quote from an object.
-    """
-
-    def __init__(self, *, sensitive: bool = False) -> None:
-        self.state: State[T] = State()
-        self._sensitive = sensitive
-
-    def build_index(self, name: str, values: Callable[[T], Iterable[str]]) -> Iterator[None]:
-        """Add an index, and return an iterator that fills it, one object at a step. Changes may come between the steps.
-
-        Raises:
-            ValueError: there is one of that name.
-        """
-        if name in self.state.indexes:
-            raise ValueError(f"there is an index {name!r} already")
-        index = self.state.indexes[name] = IndexData(name, values, ErrorLog(_log, self._sensitive), complete=False)
-        return self._fill(index, [*self.state.items.values()])
-
-    def _fill(self, index: IndexData[T], items: list[Item[T]]) -> Iterator[None]:
-        for item in items:
-            if self.state.items.get(item.key) is item:  # otherwise a later change has indexed it already
-                index.put(item)
-            yield
-        index.complete = True
-
-    def apply(self, event: Item[T] | Withheld | Deleted[T]) -> Sequence[Delta[T]]:
-        """Apply one event of a watch, and return what it means for handlers. O(1) per index."""
-        state, key = self.state, event.key
-        old, quarantined = state.items.get(key), state.quarantined.get(key)
-        before = quarantined if old is None else old
-        deltas = compute_deltas(before, event)
-        if isinstance(event, Item):
-            if deltas or old is None:
-                state.put(event)
-            if quarantined is not None:
-                state.moves += 1
-                del state.quarantined[key]
-        elif isinstance(event, Withheld):
-            # Put first, then remove, as above: no thread may find it absent for a moment.
-            state.quarantined[key] = QuarantinedItem(event, last_good(before, event))
-            state.moves += 1
-            state.drop(key)
-        else:
-            state.drop(key)
-            if quarantined is not None:
-                del state.quarantined[key]
-        return deltas
-
-
-class StorePendingList(Generic[T]):
-    """A list that is still coming: its pages are collected aside, then published together or not at all.
-
-    Args:
-        indexer: the store whose state it will replace.
-        publish: called with the complete list and its resource version.
-    """
-
-    def __init__(self, indexer: Indexer[T], publish: Callable[[StorePendingList[T], str], Awaitable[None]]) -> None:
-        self._indexer = indexer
-        self._publish = publish
-        self._found: dict[str, Item[T] | Withheld] = {}
-        self.unidentifiable = 0
-
-    def add(self, event: Item[T] | Withheld) -> None:
-        """Add one object. An unchanged one is replaced by the stored one, so that a relist does not double the memory."""
-        key = event.key
-        old = self._indexer.state.items.get(key)
-        if old is not None and isinstance(event, Item) and same_object(old, event) and unchanged(old, event):
-            event = old
-        self._found[key] = event
-
-    def discard(self, key: str) -> None:
-        """Remove an object that was deleted while the list was still coming (streaming lists)."""
-        self._found.pop(key, None)
-
-    async def publish(self, resource_version: str) -> None:
-        """Replace the store's content: the list is complete."""
-        await self._publish(self, resource_version)
-
-    async def build(self, time_slice: TimeSlice, *, initial: bool) -> tuple[State[T], dict[type, list[Delta[T]]]]:
-        """Return the new state and what it means for handlers; built in slices, while readers have the old one.
-
-        This uses up the collected objects: to release 100,000 references at once takes milliseconds.
-        """
-        old, found = self._indexer.state, self._found
-        new: State[T] = State(unidentifiable=self.unidentifiable)
-        new.indexes = {name: index.empty_copy() for name, index in old.indexes.items()}
-        deltas: dict[type, list[Delta[T]]] = {Removed: [], Quarantined: [], Updated: [], Added: []}  # client-go's order
-        for key in [*old.items, *old.quarantined]:
-            if time_slice.expired():
-                await time_slice.yield_to_loop()
-            if key not in found:
-                for index in new.indexes.values():
-                    index.failed.pop(key, None)
-                deltas[Removed] += compute_deltas(old.get(key), Deleted(key, "", "", None))
-        for key in list(found):
-            if time_slice.expired():
-                await time_slice.yield_to_loop()
-            event, before = found.pop(key), old.get(key)
-            if isinstance(event, Item):
-                new.put(event)
-                if event is before:
-                    continue
-                if initial and before is None:
-                    deltas[Added].append(Delta(key, Added(event.object, True)))
-                    continue
-            else:
-                new.quarantined[key] = QuarantinedItem(event, last_good(before, event))
-            for delta in compute_deltas(before, event):
-                deltas[type(delta.change)].append(delta)
-        while late := old.indexes.keys() - new.indexes.keys():  # added while this was being built
-            indexes = {name: old.indexes[name].empty_copy() for name in late}
-            for item in new.items.values():
-                if time_slice.expired():
-                    await time_slice.yield_to_loop()
-                for index in indexes.values():
-                    index.put(item)
-            new.indexes |= indexes
-        return new, deltas
-
-
-def compute_deltas(
-    before: Item[T] | QuarantinedItem[T] | None, event: Item[T] | Withheld | Deleted[T]
-) -> tuple[Delta[T], ...]:
-    """Return what handlers are told, given what the store has under a key and what happens to it.
-
-    Two objects that follow each other under one key never become one update (kubernetes#133565).
-    """
-    key = event.key
-    match before, event:
-        # The uids and the versions are compared here first: a call costs as much as the rest, and few events need one.
-        case Item(), Item() if before.uid == event.uid or same_object(before, event):
-            if before.resource_version == event.resource_version and unchanged(before, event):
-                return ()
-            return (Delta(key, Updated(before.object, event.object, False)),)
-        case Item(), Withheld() if same_object(before, event):
-            return (Delta(key, Quarantined(before.object, event.entry)),)
-        case Item(), Deleted():
-            last = event.last if same_object(before, event) else None
-            return (Delta(key, Removed(before.object if last is None else last, last is None)),)
-        case Item(), Item() | Withheld():
-            return Delta(key, Removed(before.object, True)), Delta(key, _arrival(event))
-        case None, Deleted():
-            return ()
-        case None, Item() | Withheld():
-            return (Delta(key, _arrival(event)),)
-        case QuarantinedItem(), Deleted():
-            return _delete_of(key, before)
-        case QuarantinedItem(), Item() | Withheld() if not same_object(before.withheld, event):
-            return (*_delete_of(key, before), Delta(key, _arrival(event)))
-        case QuarantinedItem(), Withheld() if _means_the_same(before.withheld, event):
-            return ()
-        case _:
-            assert not isinstance(event, Deleted)
-            return (Delta(key, _arrival(event)),)
-
-
-def _arrival(event: Item[T] | Withheld) -> Change[T]:
-    return Added(event.object, False) if isinstance(event, Item) else Quarantined(None, event.entry)
-
-
-def _delete_of(key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
-    """The delete of a withheld object, for the handlers that were told of a good state of it."""
-    if before.last_good is None:
-        return ()
-    return (Delta(key, Removed(before.last_good.object, True), was_withheld=True),)
-
-
-def _means_the_same(before: Withheld, after: Withheld) -> bool:
-    """True when nothing has changed in a withheld object that a handler would act on."""
-    one, other = before.entry, after.entry
-    return (
-        one.problems == other.problems
-        and one.metadata.deletion_timestamp == other.metadata.deletion_timestamp
-        and tuple(one.metadata.finalizers) == tuple(other.metadata.finalizers)
-    )
-
-
-def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> Item[T] | None:
-    """The last good state of the object that is withheld now."""
-    match before:
-        case Item() if same_object(before, event):
-            return before
-        case QuarantinedItem() if same_object(before.withheld, event):
-            return before.last_good
-    return None
-
-
-def same_object(before: Item[T] | Withheld, event: Item[T] | Withheld | Deleted[T]) -> bool:
-    """False when both uids are known and differ: one object followed another under the same key."""
-    return not (before.uid and event.uid) or before.uid == event.uid
-
-
-def unchanged(old: Item[T], new: Item[T]) -> bool:
-    """True when version and content are the same. Other content under the same version is a change, such as by a new
-    default in the CRD, or by a conversion webhook that was repaired.
-    """
-    if not new.resource_version or old.resource_version != new.resource_version:
-        return False
-    one, other = old.object, new.object
-    if isinstance(one, KubeObject) and isinstance(other, KubeObject):
-        return same_content(one.raw, other.raw)
-    if old.digest and old.digest == new.digest:
-        return True
-    try:  # a gateway may have written the same value as another text
-        return old.labels == new.labels and bool(one == other)
-    except Exception:  # noqa: BLE001 - a user's __eq__ that raises says nothing: take it for a change
-        return False
-
-
 class Cache(Generic[T]):
     """The store that a reflector writes to, and the handlers that hear of each change.
 
     Only the reflector's task writes, so every handler sees one order.
 
-    Args:
-        sensitive: log nothing that functions of the user may quote from an object.
-
     Attributes:
+        state: what readers see.
+        handlers: those of the informer, which all its caches share.
+        awaited: handlers and reads of all namespaces wait for its first list, which has not come yet. They do not wait for a
+            namespace that is added to a running informer.
         synced: a complete list was published; stays true.
         ended: nothing will change any more.
         version: the resource version up to which the store is complete.
     """
 
-    def __init__(self, *, sensitive: bool = False) -> None:
-        self.indexer: Indexer[T] = Indexer(sensitive=sensitive)
-        self.handlers: HandlerRegistry[T] = HandlerRegistry()
+    def __init__(self, handlers: HandlerRegistry[T] | None = None, *, awaited: bool = True) -> None:
+        self.state: State[T] = State()
+        self.handlers: HandlerRegistry[T] = handlers or HandlerRegistry()
+        self.handlers.awaited_lists += awaited
+        self.awaited = awaited
         self.recorder = Recorder()
         self.synced = False
         self.ended = False
@@ -423,16 +60,16 @@ class Cache(Generic[T]):
 
     def collect(self) -> StorePendingList[T]:
         """Begin a complete list."""
-        return StorePendingList(self.indexer, self._publish)
+        return StorePendingList(self.state, self._publish)
 
     async def _publish(self, collected: StorePendingList[T], resource_version: str) -> None:
         """Build the new state in slices, then replace the old one and tell the handlers, with no other task in between."""
-        initial = not self.synced
-        state, deltas = await collected.build(TimeSlice(), initial=initial)
-        released: list[object] = [*self.indexer.state.items.values()]
-        self.indexer.state = state
+        state, deltas = await collected.build(TimeSlice(), initial=not self.synced)
+        released: list[object] = [*self.state.items.values()]
+        self.state = state
         self.synced = True
-        self.handlers.put_list(deltas, initial=initial)
+        self.handlers.put_list(deltas, awaited=self.awaited)
+        self.awaited = False
         for kind, found in deltas.items():
             if found:
                 self.recorder.event(_KINDS[kind], len(found))
@@ -449,7 +86,7 @@ class Cache(Generic[T]):
 
     def apply(self, event: Item[T] | Withheld | Deleted[T], /) -> None:
         """Apply one change, and tell the handlers."""
-        deltas = self.indexer.apply(event)
+        deltas = self.state.apply(event)
         if deltas:
             self.handlers.put(deltas)
             for delta in deltas:
@@ -463,7 +100,7 @@ class Cache(Generic[T]):
     def bookmark(self, bookmark: Bookmark, /) -> None:
         """Note that the store is complete up to this version."""
         if bookmark.unidentifiable:
-            self.indexer.state.unidentifiable += bookmark.unidentifiable
+            self.state.unidentifiable += bookmark.unidentifiable
             self.recorder.undecodable(bookmark.unidentifiable)
         self._advance(bookmark.resource_version)
 
@@ -475,47 +112,59 @@ class Cache(Generic[T]):
 
     # ------------------------------------------------------------------ indexes, resync, waiting, end
 
-    def add_index(self, name: str, values: Callable[[T], Iterable[str]]) -> None:
-        """Add an index. It is complete at once for a small store, and built in slices for a large one.
+    def add_index(
+        self,
+        name: str,
+        values: Callable[[T], Iterable[str]],
+        *,
+        sensitive: bool = False,
+        tasks: BackgroundTasks | None = None,
+    ) -> None:
+        """Add an index. It is complete at once for a small store; for a large one it is finished in slices, in one of `tasks`.
 
         Raises:
             ValueError: there is one of that name.
         """
-        steps, time_slice, tasks = self.indexer.build_index(name, values), TimeSlice(), self.handlers.tasks
+        if name in self.state.indexes:
+            raise ValueError(f"there is an index {name!r} already")
+        index = self.state.indexes[name] = IndexData(name, values, ErrorLog(_log, sensitive), complete=False)
+        steps, time_slice = self._fill(index), TimeSlice()
         time_slice.begin()
-        for _ in islice(steps, _INDEXED_AT_ONCE):
-            pass
-        for _ in steps:
-            if tasks is not None and not self.ending and time_slice.expired():
-                tasks.create_task(self._finish_index(steps, time_slice), name=f"index {name}")
+        for _ in islice(steps, _INDEXED_AT_ONCE, None):
+            if tasks is not None and not tasks.ending and time_slice.expired():
+                tasks.spawn(self._finish_index(steps, time_slice), f"index {name}")
                 return
 
+    def _fill(self, index: IndexData[T]) -> Iterator[None]:
+        """Index one object at each step. Changes may come between the steps."""
+        for item in [*self.state.items.values()]:
+            if self.state.items.get(item.key) is item:  # otherwise a later change has indexed it already
+                index.put(item)
+            yield
+        index.complete = True
+
     async def _finish_index(self, steps: Iterator[None], time_slice: TimeSlice) -> None:
-        try:
-            await time_slice.yield_to_loop()
-            for _ in steps:
-                if time_slice.expired():
-                    await time_slice.yield_to_loop()
-        except asyncio.CancelledError:
-            if self.ending:
-                raise
-            raise self.handlers.shutdown.stray_cancellation() from None
+        await time_slice.yield_to_loop()
+        for _ in steps:
+            if time_slice.expired():
+                await time_slice.yield_to_loop()
         self.wake()
 
     @property
     def readable(self) -> bool:
         """Synced, and no index is still being built."""
-        return self.synced and all(index.complete for index in [*self.indexer.state.indexes.values()])
+        return self.synced and all(index.complete for index in [*self.state.indexes.values()])
 
-    def merged(self, count: int) -> None:
-        """Count changes that were merged into others, since a handler was behind."""
-        self.recorder.merged(count)
+    @property
+    def complete(self) -> bool:
+        """Synced, nothing withheld, and no item without a usable key."""
+        return self.synced and not self.state.quarantined and not self.state.unidentifiable
 
     async def resync(self) -> None:
         """Tell every handler of every object again (client-go's resync; it asks the server nothing)."""
         time_slice = TimeSlice()
-        for key, item in [*self.indexer.state.items.items()]:
-            current = self.indexer.state.items.get(key)
+        for key, item in [*self.state.items.items()]:
+            current = self.state.items.get(key)
             if current is item:
                 self.handlers.put((Delta(key, Updated(item.object, item.object, True)),))
             if time_slice.expired():
@@ -552,14 +201,8 @@ class Cache(Generic[T]):
                 # Not `set_exception`: no future takes a StopIteration, as `next(…)` raises it.
                 done.set_result(error)
 
-    @property
-    def ending(self) -> bool:
-        """True from the first step of the end on, when no more changes come in."""
-        return self.ended or self.handlers.shutdown.under_way
-
     def end(self) -> None:
-        """End the handlers' queues, the metrics and every `wait`."""
+        """End the metrics and every `wait`."""
         self.ended = True
         self.recorder.close()
-        self.handlers.stop()
         self.wake()

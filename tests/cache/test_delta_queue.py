@@ -48,7 +48,7 @@ class World:
         return self._event(name)
 
     def state(self) -> tuple[dict[str, bytes], set[str]]:
-        state = self.bench.cache.indexer.state
+        state = self.bench.cache.state
         return {key: item.object.raw for key, item in state.items.items()}, set(state.quarantined)
 
 
@@ -83,7 +83,7 @@ def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sy
         def join(limit: int) -> None:
             queue: DeltaQueue[KubeObject] = DeltaQueue(limit, merged.append)
             if cache.synced:
-                queue.snapshot(cache.indexer.state)
+                queue.snapshot(cache.state)
             cache.handlers.attach(queue)
             handlers.append((queue, Replay()))
 
@@ -154,7 +154,7 @@ def _key(change: Change[KubeObject]) -> str:
 
 def put(queue: DeltaQueue[KubeObject], bench: Bench, *events) -> None:
     for event in events:
-        notes = bench.cache.indexer.apply(event)
+        notes = bench.cache.state.apply(event)
         queue.put(notes)
 
 
@@ -227,7 +227,7 @@ async def test_the_mark_of_the_initial_objects_keeps_its_place():
     bench = Bench()
     await bench.relist(A1, B1)
     queue: DeltaQueue[KubeObject] = DeltaQueue(1)
-    queue.snapshot(bench.cache.indexer.state)
+    queue.snapshot(bench.cache.state)
     for version in range(2, 9):
         put(queue, bench, good(obj("c", version)), good(obj("a", version)))
     queue._compact()
@@ -240,7 +240,7 @@ async def test_the_limit_comes_back_after_a_large_beginning():
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
     queue: DeltaQueue[KubeObject] = DeltaQueue(10)
-    queue.snapshot(bench.cache.indexer.state)
+    queue.snapshot(bench.cache.state)
     drain(queue)
     for version in range(2, 60):
         put(queue, bench, good(obj("o1", version)))
@@ -286,7 +286,7 @@ async def test_list_of_many_changes():
     await bench.relist(*(good(obj(name, 1)) for name in names))
     bench.told()
     queue: DeltaQueue[KubeObject] = DeltaQueue(2, merges.append)
-    queue.snapshot(bench.cache.indexer.state)
+    queue.snapshot(bench.cache.state)
     drain(queue)
     bench.cache.handlers.attach(queue)
     await bench.relist(*(good(obj(name, 2)) for name in names))

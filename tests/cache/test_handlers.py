@@ -472,7 +472,7 @@ async def test_no_gap_and_no_duplicate(fake: FakeListerWatcher):
             for _ in range(number % 4):
                 await asyncio.sleep(0)
         await settle()
-        state = informer._cache.indexer.state
+        state = informer.scopes[""].cache.state
         for replay in replays:
             replay.agrees({key: item.object.raw for key, item in state.items.items()}, set(state.quarantined))
 

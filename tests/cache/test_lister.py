@@ -31,7 +31,7 @@ READS = {
 
 
 def lister_of(bench: Bench, resource: Resource = WIDGETS) -> Lister[KubeObject]:
-    return Lister(bench.cache.indexer, resource, lambda: bench.cache.synced)
+    return Lister(resource, {"": bench.cache})
 
 
 async def filled() -> tuple[Bench, Lister[KubeObject]]:
@@ -63,7 +63,7 @@ async def test_before_the_sync(read):
 async def test_get():
     """When an object is there, get should return the stored one; when absent or unreadable, say which."""
     bench, lister = await filled()
-    assert lister.get("a", namespace="n1") is bench.cache.indexer.state.items["n1/a"].object
+    assert lister.get("a", namespace="n1") is bench.cache.state.items["n1/a"].object
     with pytest.raises(NotFoundError, match="n1/none") as absent:
         lister.get("none", namespace="n1")
     assert isinstance(absent.value, KeyError)

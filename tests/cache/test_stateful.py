@@ -258,7 +258,7 @@ class Histories(RuleBasedStateMachine):
         return good, bad
 
     def in_step(self) -> bool:
-        state = self.informer._cache.indexer.state
+        state = self.informer.scopes[""].cache.state
         good, bad = self.expected()
         return (
             self.informer.health.synced
@@ -273,7 +273,7 @@ class Histories(RuleBasedStateMachine):
 
     def compare(self) -> None:
         good, bad = self.expected()
-        state = self.informer._cache.indexer.state
+        state = self.informer.scopes[""].cache.state
         assert state.items.keys() == good.keys()
         assert state.quarantined.keys() == bad
         assert self.in_step(), "the keys are right and some content is old"

@@ -28,7 +28,8 @@ from informer import (
     WatchOptions,
 )
 from informer.cache.lister import Lister
-from informer.cache.store import Cache, IndexData, same_object, unchanged
+from informer.cache.state import IndexData, same_object, unchanged
+from informer.cache.store import Cache
 from informer.listerwatcher import Deleted, Item, Withheld
 from informer.testing import FakeListerWatcher, run
 from tests.support import WIDGETS, Bench, bad, by_spec, drain, gone, good, obj
@@ -161,7 +162,7 @@ async def test_store_is_final_before_handlers():
     """When a change is told, it should find the store, every index and the namespaces as they are after it."""
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
-    lister: Lister[KubeObject] = Lister(bench.cache.indexer, WIDGETS, lambda: bench.cache.synced)
+    lister: Lister[KubeObject] = Lister(WIDGETS, {"": bench.cache})
     seen = []
 
     class Spy:
@@ -195,16 +196,16 @@ async def test_unchanged_objects_stay_the_same_objects():
     """When a relist brings an object unchanged, it should keep the stored one, without an event."""
     bench = Bench()
     await bench.relist(GOOD1, good(obj("b", 1)))
-    before = dict(bench.cache.indexer.state.items)
+    before = dict(bench.cache.state.items)
     bench.told()
     await bench.relist(good(obj("a", 1)), good(obj("b", 1, x="a default that was added under the same version")))
-    items = bench.cache.indexer.state.items
+    items = bench.cache.state.items
     assert items["ns/a"] is before["ns/a"]
     assert items["ns/b"] is not before["ns/b"]
     assert bench.told() == [("update", "b 1", "b 1")]
     stored = items["ns/a"]
     bench.cache.apply(good(obj("a", 1)))
-    assert bench.cache.indexer.state.items["ns/a"] is stored
+    assert bench.cache.state.items["ns/a"] is stored
 
 
 class Opaque:
@@ -291,12 +292,12 @@ async def test_one_key_twice_in_a_list():
 
 
 def entries(cache: Cache[KubeObject], index: str) -> dict[str, set[str]]:
-    return {value: set(bucket) for value, bucket in cache.indexer.state.indexes[index].buckets.items()}
+    return {value: set(bucket) for value, bucket in cache.state.indexes[index].buckets.items()}
 
 
 def expected(cache: Cache[KubeObject], values: Callable[[KubeObject], list[str]]) -> dict[str, set[str]]:
     model: dict[str, set[str]] = {}
-    for item in cache.indexer.state.items.values():
+    for item in cache.state.items.values():
         for value in values(item.object):
             model.setdefault(value, set()).add(item.key)
     return model
@@ -330,14 +331,14 @@ def test_indexes_are_exact(steps: list):
 
     async def main() -> None:
         bench, tags = Bench(), by_spec("tags")
-        cache, indexer = bench.cache, bench.cache.indexer
+        cache = bench.cache
         cache.add_index("index", tags)
         for number, step in enumerate(steps):
             if step == "new index":
                 cache.add_index(f"index {number}", tags)
             elif step == "index while listing":
                 collected = cache.collect()
-                for item in indexer.state.items.values():
+                for item in cache.state.items.values():
                     collected.add(item)
                 publishing = asyncio.create_task(collected.publish("7"))
                 cache.add_index(f"index {number}", tags)
@@ -346,7 +347,7 @@ def test_indexes_are_exact(steps: list):
                 await bench.relist(*step)
             else:
                 cache.apply(step)
-            state = indexer.state
+            state = cache.state
             for index in state.indexes:
                 assert entries(cache, index) == expected(cache, tags)
             by_namespace: dict[str, set[str]] = {}
@@ -448,7 +449,7 @@ async def test_failures_of_objects_that_are_gone_are_forgotten(by: str):
         bench.cache.apply(gone(obj("a")))
     else:
         await bench.relist()
-    assert bench.cache.indexer.state.indexes["broken"].failed == {}
+    assert bench.cache.state.indexes["broken"].failed == {}
 
 
 # ---------------------------------------------------------------------- readers in other threads
@@ -468,7 +469,7 @@ async def test_readers_in_threads(fast_switching: None):
     """
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
-    lister: Lister[KubeObject] = Lister(bench.cache.indexer, WIDGETS, lambda: bench.cache.synced)
+    lister: Lister[KubeObject] = Lister(WIDGETS, {"": bench.cache})
     generations = [[good(obj(f"g{n}", version, tags=[f"v{version}"])) for n in range(40)] for version in (1, 2)]
     steady = [good(obj("steady", version, tags=["here", f"x{version}"])) for version in (1, 2)]
     flip: list[Item[KubeObject] | Withheld] = [good(obj("flip", 1)), bad(obj("flip", 2))]
@@ -687,10 +688,10 @@ async def test_an_event_without_a_key():
     bench = Bench()
     await bench.relist(good(obj("a")))
     bench.cache.bookmark(Bookmark("5", unidentifiable=1))
-    assert bench.cache.indexer.state.unidentifiable == 1
+    assert bench.cache.state.unidentifiable == 1
     assert bench.cache.version == "5"
     await bench.relist(good(obj("a")))
-    assert bench.cache.indexer.state.unidentifiable == 0
+    assert bench.cache.state.unidentifiable == 0
 
 
 async def test_resync_beside_changes(monkeypatch: pytest.MonkeyPatch):
@@ -732,6 +733,6 @@ async def test_many_handlers_share_the_objects():
     bench = Bench()
     others = [bench.join(), bench.join()]
     await bench.relist(good(obj("a")))
-    stored = bench.cache.indexer.state.items["ns/a"].object
+    stored = bench.cache.state.items["ns/a"].object
     for queue in (bench.queue, *others):
         assert [change.object is stored for change in drain(queue)] == [True]

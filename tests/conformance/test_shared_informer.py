@@ -325,7 +325,7 @@ async def test_handlers_come_and_go_while_events_flow(source: FakeListerWatcher)
         await settle()
         assert len(told) == 501
         assert [int(text.rpartition("@")[2]) for text in told] == [*range(2, 503)]
-        assert len(informer._cache.handlers._queues) == 1  # nobody who went is still collected for
+        assert len(informer._handlers._queues) == 1  # nobody who went is still collected for
     assert not tasks()
 
 

@@ -21,7 +21,8 @@ from informer import (
     Resource,
     SharedInformer,
 )
-from informer.cache.store import Cache, State
+from informer.cache.state import State
+from informer.cache.store import Cache
 from informer.objects import make_key
 from informer.testing import FakeListerWatcher
 
@@ -80,11 +81,11 @@ def test_empty_values_of_an_index() -> None:
     for number in range(5):
         cache.apply(pod(f"p{number}", "1"))
     for number in range(5):
-        assert [*cache.indexer.state.indexes["one"].buckets] == ["same"]
+        assert [*cache.state.indexes["one"].buckets] == ["same"]
         cache.apply(gone(f"p{number}", "2"))
-    assert cache.indexer.state.indexes["one"].buckets == {}
-    assert cache.indexer.state.indexes["one"].by_key == {}
-    assert cache.indexer.state.namespaces == {}
+    assert cache.state.indexes["one"].buckets == {}
+    assert cache.state.indexes["one"].by_key == {}
+    assert cache.state.namespaces == {}
 
 
 @pytest.mark.upstream("thread_safe_store_test.go: ThreadSafeStoreIndexingFunctionsWithMultipleValues", verdict="same")
@@ -103,7 +104,7 @@ def test_several_values_of_one_object() -> None:
             letters = randomly.choices("abcd", k=randomly.randrange(4))
             cache.apply(pod(name, str(step), spec={"letters": letters}))
             expected[name] = letters
-        buckets = cache.indexer.state.indexes["letters"].buckets
+        buckets = cache.state.indexes["letters"].buckets
         assert {value: {key.partition("/")[2] for key in found} for value, found in buckets.items()} == {
             letter: found for letter in "abcd" if (found := {name for name in expected if letter in expected[name]})
         }
@@ -119,7 +120,8 @@ def test_large_cache() -> None:
     for number in range(20_000):
         labels = {"tenth": "yes"} if number % 10 == 0 else {}
         cache.apply(Item(f"ns/p{number}", f"u{number}", "1", labels, number))
-    lister = Lister(cache.indexer, PODS, lambda: True)
+    cache.synced = True
+    lister = Lister(PODS, {"": cache})
     assert sorted(lister.list(label_selector="tenth=yes")) == [*range(0, 20_000, 10)]
     assert sorted(lister.list()) == [*range(20_000)]
     assert lister.list(label_selector="tenth=no") == []

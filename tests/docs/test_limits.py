@@ -15,7 +15,7 @@ from informer import (
     InformerOptions,
     Quarantine,
     SharedInformer,
-    shared_informer,
+    waiting,
 )
 from informer.cache import backoff, reflector_state
 from informer.client import lister_watcher
@@ -40,8 +40,8 @@ def silence() -> float:
 
     async def look() -> float:
         async with SharedInformer(FakeListerWatcher(PODS)) as informer:
-            assert informer._connection is not None
-            return informer._connection.deadline
+            assert informer.scopes[""].connection is not None
+            return informer.scopes[""].connection.deadline
 
     return run(look())
 
@@ -77,8 +77,8 @@ EXPECTED: dict[str, dict[str, str]] = {
         "one object, one line of a watch": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
         "the cache calls itself `stale`": f"after {silence():g} s of silence",
         "`on_unhealthy` is called": f"after {OPTIONS.unhealthy_after:g} s without a confirmation",
-        "`wait_for_sync` gives up": f"after {shared_informer._MAX_REFUSALS} refusals in a row "
-        f"({', '.join(map(str, sorted(shared_informer._REFUSALS)))}; without a timeout 404, too)",
+        "`wait_for_sync` gives up": f"after {waiting._MAX_REFUSALS} refusals in a row "
+        f"({', '.join(map(str, sorted(waiting._REFUSALS)))}; without a timeout 404, too)",
     },
     "Handlers": {
         "changes that wait for a handler, before they are merged by key": f"{OPTIONS.max_backlog}",

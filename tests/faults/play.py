@@ -558,7 +558,7 @@ class Play:
         missed the writes between, and nothing tells it. As long as its version lies ahead of the server's it must find out,
         if it can know that this server sends bookmarks.
         """
-        reflector, cache = self.informer._reflector, self.informer._cache
+        reflector, cache = self.informer.scopes[""].reflector, self.informer.scopes[""].cache
         assert reflector is not None
         ahead = cache.synced and int(cache.version or 0) > int(self.server.resource_version)
         return self.restored and not (ahead and reflector._state._sends_bookmarks)
@@ -629,7 +629,7 @@ class Play:
         allowed = 1 + handlers + resync + self.mode.degraded
         assert len(ours) <= allowed, ours
         assert self.server.open_connections <= 2, "connections were left open"
-        cache = self.informer._cache
+        cache = self.informer.scopes[""].cache
         assert not cache._waiting
         assert len(cache.handlers.registered) == len(cache.handlers._queues) == handlers
         assert all(not len(handler.queue) for handler in cache.handlers.registered)

@@ -227,7 +227,7 @@ async def test_one_bug_ends_all(server: FakeApiServer, client):
         async with InformerFactory(client, options=InformerOptions(resync_period=10)) as factory:
             pods = factory.informer(PODS)
             widgets = factory.informer(WIDGETS)
-            widgets._cache.resync = broken  # type: ignore[method-assign]
+            widgets.scopes[""].cache.resync = broken  # type: ignore[method-assign]
             await factory.wait_for_sync(timeout=5)
             await asyncio.sleep(HOUR)
     assert pods.health.state == widgets.health.state == "stopped"

@@ -26,7 +26,7 @@ async def broken() -> None:
 
 def breaks(informer: SharedInformer[KubeObject]) -> None:
     """The informer dies at its next resync."""
-    informer._cache.resync = broken  # type: ignore[method-assign]
+    informer.scopes[""].cache.resync = broken  # type: ignore[method-assign]
 
 
 RESYNC = InformerOptions(resync_period=10)

@@ -146,7 +146,7 @@ async def test_fifty_informers_leave_nothing(registry: CollectorRegistry, end: s
         await informer.wait_for_sync(timeout=10)
         assert f'informer="n{number}"' in generate_latest(registry).decode()
         if end == "bug":
-            informer._cache.resync = broken  # type: ignore[method-assign]
+            informer.scopes[""].cache.resync = broken  # type: ignore[method-assign]
             await informer.stopped()
         await informer.stop()
     assert [line for line in generate_latest(registry).splitlines() if not line.startswith(b"#")] == []

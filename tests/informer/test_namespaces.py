@@ -239,7 +239,7 @@ async def test_reads_in_other_threads(factory: InformerFactory, read: Callable[.
     """When an informer or a namespace is added at any step of a read in another thread, the read should not fail."""
     informer = factory.informer(WIDGETS, namespace=["a", "b"])
     await informer.wait_for_sync(timeout=10)
-    followed: Any = informer._informers
+    followed: Any = informer.scopes
 
     def add() -> None:
         factory.informer(WIDGETS, namespace=f"n{len(followed)}")
@@ -576,3 +576,17 @@ def test_any_history(steps: list[tuple[str, str]]) -> None:
                 assert replay.known.keys() == expected
 
     run(main())
+
+
+async def test_health_of_each_namespace(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When one namespace fails, it should show in the health of that one, and of no other."""
+    forbid(server, "b")
+    informer = factory.informer(WIDGETS, namespace=["a", "b"])
+    await informer.add_namespace("c")  # before the informer's task has run
+    await asyncio.sleep(1)
+    each = informer.health.namespaces
+    assert {name: health.state for name, health in each.items()} == {"a": "live", "b": "failing", "c": "live"}
+    assert [name for name, health in each.items() if health.last_error or not health.synced] == ["b"]
+    await informer.remove_namespace("b")
+    assert informer.health.namespaces.keys() == {"a", "c"}
+    assert not factory.informer(WIDGETS).health.namespaces

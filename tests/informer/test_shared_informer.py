@@ -29,7 +29,7 @@ from informer import (
     WatchOptions,
 )
 from informer.health import ConnectionStatus
-from informer.shared_informer import _report_silence
+from informer.scope import _report_silence
 from informer.testing import FakeApiServer, FakeListerWatcher
 from tests.support import WIDGETS, Replay, by_spec, degraded, gone, good, names, obj, short, source
 
@@ -48,8 +48,8 @@ def bug_at(informer: SharedInformer, seconds: float) -> None:
     async def broken() -> None:
         raise Bug("died")
 
-    informer._cache.resync = broken  # type: ignore[method-assign]
-    informer._options = InformerOptions(resync_period=seconds)
+    informer.scopes[""].cache.resync = broken  # type: ignore[method-assign]
+    informer.scopes[""].options = InformerOptions(resync_period=seconds)
 
 
 def nothing_left() -> None:
@@ -594,7 +594,7 @@ async def test_leaving_changes_early():
         async with informer.changes() as changes:
             async for _ in changes:
                 break
-        assert informer._cache.handlers._queues == []
+        assert informer._handlers._queues == []
         assert [change async for change in changes] == []
 
         async with informer.changes() as changes:

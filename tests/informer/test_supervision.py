@@ -99,9 +99,9 @@ async def ending(informer: SharedInformer[Any]) -> AsyncIterator[Callable[[], Ba
 
 # What is broken, by what, and what comes upon it.
 DEATHS: dict[str, tuple[str, Callable[..., Any], Callable[[Rig], object]]] = {
-    "the store": ("informer.cache.store.Indexer.apply", bug, Rig.change),
+    "the store": ("informer.cache.state.State.apply", bug, Rig.change),
     "the store at a relist": (
-        "informer.cache.store.StorePendingList.build",
+        "informer.cache.state.StorePendingList.build",
         later_bug,
         lambda rig: rig.informer.relist(),
     ),
@@ -274,7 +274,7 @@ async def test_the_thread_of_a_handler_is_gone():
     """When the thread of a handler takes no more calls, the informer should fail, since that handler would miss changes."""
     rig = Rig(in_thread=True)
     async with ending(rig.informer) as error:
-        thread = rig.informer._cache.handlers.registered[0]._thread
+        thread = rig.informer._handlers.registered[0]._thread
         assert thread is not None
         thread.shutdown(wait=False)
         rig.change()
@@ -300,7 +300,7 @@ async def test_one_of_several_in_a_factory():
                 dying = factory.informer(WIDGETS)
                 other = factory.informer(WIDGETS, namespace="other")
                 await factory.wait_for_sync(timeout=10)
-                dying._cache.resync = later_bug  # type: ignore[method-assign]
+                dying.scopes[""].cache.resync = later_bug  # type: ignore[method-assign]
                 await asyncio.sleep(HOUR)
         assert isinstance(await dying.stopped(), Bug)
         assert await other.stopped() is None

@@ -176,7 +176,7 @@ async def test_restored(
     await server.fill(cluster, widgets, namespace, 300)
     async with informer_of(cluster, widgets, InformerOptions(watch_timeout=8.0)) as seen:
         await until(lambda: len(seen.informer.lister) == 300)
-        reflector = seen.informer._reflector
+        reflector = seen.informer.scopes[""].reflector
         assert reflector is not None
         writes = 0
         async with asyncio.timeout(GIVE_UP_SECONDS):
