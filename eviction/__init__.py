@@ -6,10 +6,9 @@ alone, and need no Kubernetes client.
 
 from __future__ import annotations
 
-from eviction._client import CallsApi
 from eviction.budgets import BudgetIndex
 from eviction.deadline import Deadline
-from eviction.evict import EvictResult, NodeResult, Outcome, evict, evict_node
+from eviction.evict import CallsApi, EvictResult, NodeResult, Outcome, evict, evict_node
 from eviction.metrics import EvictionMetrics
 from eviction.pass_results import PassResults
 from eviction.pods import PodLike, PodRef, pods_to_evict

@@ -23,7 +23,7 @@ _UNAUTHORIZED: Final = 401
 
 
 def needs_human(refusal: Refusal) -> bool:
-    """Return whether only a person can end it. An expired token is renewed by an informer on the same client."""
+    """Return whether only a person can end it. The next attempt may get a fresh token in place of an expired one."""
     return refusal.kind in NEEDS_HUMAN and refusal.status != _UNAUTHORIZED
 
 

@@ -5,19 +5,15 @@ from __future__ import annotations
 import enum
 from collections.abc import Hashable, Iterable, Mapping
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from attrs import evolve, frozen
 
-from eviction import _client
 from eviction._backoff import needs_human
-from eviction._client import CallsApi
 from eviction._seconds import at_least
-from eviction._status import Answer, read_response
 from eviction.deadline import Deadline
 from eviction.pods import PodLike, PodRef
-from eviction.refusal import Refusal, RefusalKind, classify, classify_refusal
+from eviction.refusal import Refusal, RefusalKind
 from eviction.requeue import Requeue
 from eviction.throttle import Denied, EvictionThrottle, Permit
 
@@ -26,6 +22,13 @@ if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics
 
 SHOWN_PODS: Final = 5
+
+
+class CallsApi(Protocol):
+    """The part of a client that is used: `kubernetes_asyncio.client.ApiClient` or `kubernetes.aio.client.ApiClient`."""
+
+    async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Send one request; the aiohttp response comes back as it is."""
 
 
 class Outcome(enum.StrEnum):
@@ -92,7 +95,7 @@ async def evict(
     """Ask the server once to evict a pod.
 
     Sends the pod's uid, so that a new pod of the same name is never evicted in its place (kubernetes#138555). Uses policy/v1,
-    or policy/v1beta1 where the server has only that. Never repeats the request by itself.
+    or policy/v1beta1 where the server has only that. Repeats the request only after a 401, once, with a fresh token.
 
     Args:
         api_client: An ApiClient of kubernetes-asyncio or of `kubernetes.aio`, or an API object such as `CoreV1Api`.
@@ -108,7 +111,9 @@ async def evict(
         TypeError: `api_client` cannot send requests.
         ValueError: The pod has no name, namespace or uid, the timeout is not positive, or the grace period is negative.
     """
-    client = _client.find_api_client(api_client)
+    from eviction import _request  # noqa: PLC0415 - importing `eviction` must import neither `informer` nor asyncio
+
+    client = _request.client_of(api_client)
     ref = PodRef.of(pod)
     if at_least(0.0, timeout, "timeout") == 0:
         raise ValueError("timeout must be more than zero")
@@ -116,51 +121,10 @@ async def evict(
         raise ValueError(f"grace_period must not be negative, but is {grace_period!r}")
     if ref.terminating:
         return EvictResult(ref, Outcome.TERMINATING)
-    refusal = await _post(client, ref, timeout, dry_run=dry_run, grace_period=grace_period)
+    refusal = await _request.post_eviction(client, ref, timeout, dry_run=dry_run, grace_period=grace_period)
     if refusal is None:
         return EvictResult(ref, Outcome.EVICTED)
     return EvictResult(ref, Outcome.REFUSED, refusal) if refusal.blocks else EvictResult(ref, Outcome.GONE)
-
-
-async def _post(client: Any, pod: PodRef, limit: float, *, dry_run: bool, grace_period: int | None) -> Refusal | None:
-    import asyncio  # noqa: PLC0415 - importing `eviction` must not import asyncio
-
-    path = f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}/eviction"
-    options: dict[str, Any] = {"preconditions": {"uid": pod.uid}}
-    if grace_period is not None:
-        options["gracePeriodSeconds"] = grace_period
-
-    async def post(version: str) -> Answer:
-        body = {
-            "apiVersion": version,
-            "kind": "Eviction",
-            "metadata": {"name": pod.name, "namespace": pod.namespace},
-            "deleteOptions": options,
-        }
-        query = [("dryRun", "All")] if dry_run else []
-        status, headers, content = await _client.request(client, "POST", path, timeout=limit, query=query, body=body)
-        return read_response(status, headers, content, fallback=f"HTTP {status}")
-
-    try:
-        async with asyncio.timeout(limit):
-            version = await _client.eviction_version(client, timeout=limit)
-            answer = await post(version)
-            if version == _client.V1 and _refuses_v1(answer):
-                answer = await post(_client.V1BETA1)
-                if not _refuses_v1(answer):
-                    _client.remember_version(client, _client.V1BETA1)
-    except TimeoutError:
-        return Refusal(RefusalKind.TRANSIENT, f"no answer within {limit:g} s: the pod may or may not be on its way out")
-    except Exception as exc:
-        if not _client.is_network_error(exc):
-            raise
-        return classify_refusal(exc)
-    return None if answer.status is not None and 200 <= answer.status < 300 else classify(answer)
-
-
-def _refuses_v1(answer: Answer) -> bool:
-    """The server answers 400 and names the version that it does not know. Nothing was evicted."""
-    return answer.status == 400 and _client.V1 in answer.message
 
 
 async def evict_node(
@@ -194,9 +158,11 @@ async def evict_node(
         ValueError: `concurrency` is less than one, or a pod has no name, namespace or uid.
         TypeError: `api_client` cannot send requests.
     """
+    from eviction import _request  # noqa: PLC0415 - as above
+
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
-    client = _client.find_api_client(api_client)
+    client = _request.client_of(api_client)
     deadline = Deadline() if deadline is None else deadline
     refs = sorted({PodRef.of(pod) for pod in pods}, key=lambda pod: (pod.namespace, pod.name, pod.uid))
     if deadline.expired:

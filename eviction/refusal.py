@@ -105,6 +105,8 @@ _STORAGE: Final = re.compile(r"storage is \(re\)initializing", re.IGNORECASE)
 _WEBHOOK: Final = re.compile(r"admission webhook .*denied the request", re.IGNORECASE | re.DOTALL)
 _OTHER_UID: Final = re.compile(r"\buid\b.*precondition|precondition.*\buid\b", re.IGNORECASE | re.DOTALL)
 _TERMINATING: Final = re.compile(r"namespace .*(is being terminated|terminating)", re.IGNORECASE | re.DOTALL)
+# 2,000 evictions that the disruption controller has not confirmed yet. It drops each of them within two minutes.
+_BACKLOG: Final = re.compile(r'(?:"([^"]+)" is forbidden: )?DisruptedPods map too big')
 _BUDGET_NAME: Final = re.compile(r"disruption budget (\S+)")
 
 
@@ -114,6 +116,8 @@ def classify(answer: Answer) -> Refusal:
     if cause := answer.causes.get("DisruptionBudget"):
         named = _BUDGET_NAME.search(cause)
         budget = named.group(1) if named else None
+    if backlog := _BACKLOG.search(answer.message):
+        budget = backlog.group(1) or budget
     return Refusal(_kind(answer), answer.message, budget, answer.retry_after, answer.status)
 
 
@@ -131,6 +135,8 @@ def _kind(answer: Answer) -> RefusalKind:
             return RefusalKind.GONE if answer.details_kind in ("pods", "namespaces") else RefusalKind.INVALID
         case 409:
             return RefusalKind.REPLACED if _OTHER_UID.search(answer.message) else RefusalKind.CONFLICT
+        case 403 if _BACKLOG.search(answer.message):
+            return RefusalKind.BUDGET
         case 401 | 403:
             terminating = "NamespaceTerminating" in answer.causes or (
                 not answer.causes and _TERMINATING.search(answer.message)

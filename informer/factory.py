@@ -301,6 +301,12 @@ class InformerFactory:
         await waiting.for_sync_of_all([scope for one in self.informers for scope in one.scopes.values()], timeout)
 
     @property
+    def api_client(self) -> CallsApi:
+        """The client that the informers share."""
+        api: CallsApi = self._api
+        return api
+
+    @property
     def informers(self) -> Sequence[SharedInformer[Any]]:
         """Every informer asked for so far."""
         known = [*self._informers.values()]  # in one step, since probes ask in threads of their own

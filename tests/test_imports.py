@@ -94,12 +94,14 @@ def test_no_circles(package: str) -> None:
 
 
 def test_the_two_packages() -> None:
-    """When a package of the two is installed without the other, it should work, apart from `informer.controller` and the demo."""
-    for package, other in (("informer", "eviction"), ("eviction", "informer")):
-        for module, tree in modules(package).items():
-            found = {name for name in imports(tree) if name.split(".")[0] == other}
-            shared = module.startswith("informer.controller.") and found == {"eviction.requeue.Requeue"}
-            assert not found or shared or module == "informer.cli.demo"
+    """When the packages import each other, the order should be: eviction's decisions, informers, eviction's requests, controllers."""
+    for module, tree in modules("informer").items():
+        found = {name for name in imports(tree) if name.split(".")[0] == "eviction"}
+        assert not found or layer(module) > layer("informer.factory"), module
+    for module, tree in modules("eviction").items():
+        found = {name for name in imports(tree) if name.split(".")[0] == "informer"}
+        assert not found or module.startswith(("eviction._request", "eviction.drains.")), module
+        assert all(layer(name) <= layer("informer.factory") for name in found), module
 
 
 @pytest.mark.parametrize(
@@ -107,7 +109,7 @@ def test_the_two_packages() -> None:
     [
         ("import informer", [*HEAVY, "eviction"]),
         ("import informer.testing", ["aiohttp", "kubernetes_asyncio", "prometheus_client", "pytest"]),
-        ("import eviction", [*HEAVY, "informer", "asyncio"]),
+        ("from eviction import EvictionThrottle, Requeue, PassResults", [*HEAVY, "informer", "asyncio"]),
         ("import eviction.budgets, eviction.metrics", [*HEAVY, "informer", "asyncio"]),
     ],
     ids=["informer", "informer.testing", "eviction", "eviction, all of it"],
@@ -123,7 +125,7 @@ def test_cost_of_an_import(statement: str, forbidden: list[str]) -> None:
     assert loaded.isdisjoint(forbidden), f"{statement} loads {sorted(loaded.intersection(forbidden))}"
 
 
-@pytest.mark.parametrize("module", ["throttle", "requeue", "pass_results", "deadline", "refusal"])
+@pytest.mark.parametrize("module", ["throttle", "requeue", "pass_results", "deadline", "refusal", "pods"])
 def test_eviction_pieces_work_alone(module: str) -> None:
     """When a controller takes one piece of `eviction`, it should need neither Kubernetes nor asyncio, at any time."""
     known, graph = modules("eviction"), imported_modules("eviction")
@@ -132,13 +134,8 @@ def test_eviction_pieces_work_alone(module: str) -> None:
         name = todo.pop()
         seen.add(name)
         foreign = {found.split(".")[0] for found in imports(known[name])}
-        assert foreign.isdisjoint({"asyncio", "kubernetes_asyncio", "aiohttp"}), name
+        assert foreign.isdisjoint({"informer", "asyncio", "kubernetes_asyncio", "aiohttp"}), name
         todo |= graph[name] - seen
-
-
-def test_redirects_are_refused_alike() -> None:
-    """When one of the two modules that refuse redirects changes, so should the other: each package is used without the other."""
-    assert (ROOT / "eviction/_redirects.py").read_text() == (ROOT / "informer/client/redirects.py").read_text()
 
 
 @pytest.mark.parametrize("package", ["informer", "eviction"])

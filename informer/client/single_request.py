@@ -1,4 +1,4 @@
-"""One request whose answer is one object: what a controller or a leader election sends."""
+"""One request whose answer is one object: what a controller, a leader election or an eviction sends."""
 
 from __future__ import annotations
 
@@ -7,8 +7,26 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+from attrs import frozen
+
 from informer.client import api_client, credentials, transport
-from informer.errors import ApiError
+
+
+@frozen(repr=False)  # the body may be a Secret
+class Reply:
+    """The server's answer. `content` is None for a refusal whose body was cut off."""
+
+    status: int
+    headers: Mapping[str, str]
+    content: bytes | None
+
+    def checked(self, what: str, *, sensitive: bool = False) -> bytes:
+        """Return the body, or raise the ApiError for a refusal of the request `what`."""
+        content = self.content or b""
+        if 200 <= self.status < 300:
+            return content
+        head = content[: transport.ERROR_BYTES]
+        raise transport.status_error(what, self.status, head, self.headers, sensitive=sensitive)
 
 
 async def request(
@@ -38,40 +56,48 @@ async def request(
         ApiError: The server refused, or did not answer in time.
     """
     what = f"{method} {path}"
+    with transport.errors_as_api_error(what, timeout):
+        reply = await exchange(api, method, path, timeout=timeout, body=body, content_type=content_type, query=query)
+    return reply.checked(what, sensitive=sensitive)
+
+
+async def exchange(
+    api: Any,
+    method: str,
+    path: str,
+    *,
+    timeout: float,  # noqa: ASYNC109 - as above
+    body: Mapping[str, Any] | bytes | None = None,
+    content_type: str = "application/json",
+    query: Mapping[str, str] | None = None,
+) -> Reply:
+    """As `request`, for a caller that reads refusals itself: any status is returned, and the client's errors pass unchanged."""
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
-    renewed = False
-    while True:
-        token = credentials.token_of(api)
-        with transport.errors_as_api_error(what, timeout):
-            async with asyncio.timeout(timeout):
-                response = await api_client.send(
-                    api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body
-                )
-                content = await _read(response)
-        if 200 <= response.status < 300:
-            return content
-        error = _error(what, response, content, sensitive=sensitive)
-        # Once only: some plugins make another token each time, whatever the server says of them.
-        if response.status != 401 or renewed:
-            raise error
-        with suppress(credentials.NoFreshTokenError):
-            await credentials.refresh(api, token)
-        renewed = credentials.token_of(api) != token
-        if not renewed:
-            raise error
+
+    async def send() -> Reply:
+        async with asyncio.timeout(timeout):
+            response = await api_client.send(
+                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body
+            )
+            return Reply(response.status, response.headers, await _read(response))
+
+    token = credentials.token_of(api)
+    reply = await send()
+    if reply.status != 401:
+        return reply
+    with suppress(credentials.NoFreshTokenError):
+        await credentials.refresh(api, token)
+    # Once only: some plugins make another token each time, whatever the server says of them.
+    return reply if credentials.token_of(api) == token else await send()
 
 
-async def _read(response: Any) -> bytes:
-    """The answer to its end. Of a refusal that is cut nothing: its status alone tells what to do."""
+async def _read(response: Any) -> bytes | None:
     try:
-        content: bytes = await response.read()  # or it closes the connection
-    except Exception:
-        if response.status < 300:
+        content: bytes = await response.read()
+    except BaseException as error:
+        response.close()
+        if response.status < 300 or not isinstance(error, Exception):
             raise
-        return b""
+        return None
+    response.release()
     return content
-
-
-def _error(what: str, response: Any, content: bytes, *, sensitive: bool) -> ApiError:
-    head = content[: transport.ERROR_BYTES]
-    return transport.status_error(what, response.status, head, response.headers, sensitive=sensitive)

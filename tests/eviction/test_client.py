@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from eviction import EvictionThrottle, Outcome, PodRef, RefusalKind, evict, evict_node
-from informer.testing import FakeApiServer, faults, match
+from informer.testing import End, FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, PODS, FakeEvictions, budget
-from tests.clients import CLIENTS, open_blocking_client, open_client
+from tests.clients import CLIENTS, open_blocking_client, open_client, open_configured
 
 pytestmark = pytest.mark.parametrize("client", CLIENTS)
 POST = match("create", PODS, subresource="eviction")
@@ -93,3 +94,35 @@ async def test_the_blocking_client(client: str) -> None:
     api = open_blocking_client(client)
     with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
         await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
+
+
+async def test_a_token_that_runs_out(
+    server: FakeApiServer, client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When the token has run out and no informer shares the client, the eviction should fetch a fresh one itself."""
+    kubeconfig = server.kubeconfig(tmp_path / "kubeconfig", token="old")
+    monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
+    async with await open_configured(client, str(kubeconfig)) as api:
+        await evict(api, create(server, "web-0"))
+        server.tokens = {"new"}
+        server.kubeconfig(kubeconfig, token="new")
+        assert (await evict(api, create(server, "web-1"))).outcome is Outcome.EVICTED
+    assert server.objects(PODS) == []
+
+
+async def test_a_refusal_that_is_cut_off(server: FakeApiServer, api: Any) -> None:
+    """When only the status of a refusal arrives, it should be tried again soon and not wait for a person."""
+    server.faults.add(POST, faults.Script(b'{"kind":', faults.Wait(1), End.RESET, status=404))
+    refusal = (await evict(api, create(server, "web-0"))).refusal
+    assert refusal is not None
+    assert refusal.kind is RefusalKind.TRANSIENT
+
+
+async def test_a_budget_with_too_many_unconfirmed_evictions(server: FakeApiServer, api: Any) -> None:
+    """When the server answers 403 because the disruption controller is behind, it should wait the usual interval."""
+    full = budget("web", {"app": "web"}, allowed=1)
+    full["status"]["disruptedPods"] = {f"old-{number}": "2026-01-01T00:00:00Z" for number in range(2001)}
+    server.create(BUDGETS, full)
+    result = await evict_node(api, "n1", [create(server, "web-0")], throttle=EvictionThrottle(30, clock=lambda: 0))
+    (refusal,) = result.blocked.values()
+    assert (refusal.kind, refusal.budget, refusal.status, result.requeue.delay) == (RefusalKind.BUDGET, "web", 403, 30)

@@ -17,7 +17,6 @@ from aiohttp import TraceConfig
 from attrs import define, evolve
 
 from eviction import Outcome, PodRef, RefusalKind, evict
-from eviction._client import send
 from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, PODS, FakeEvictions
@@ -282,7 +281,7 @@ async def test_an_error_of_the_clients_own(world: World, client: str):
         with pytest.raises(AssertionError, match="a bug of the user's trace"):
             await ApiListerWatcher(api, PODS).list(ListOptions())
         with pytest.raises(AssertionError, match="a bug of the user's trace"):
-            await send(api, "POST", "/", timeout=9)
+            await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
 
 
 async def test_files_that_do_not_fit(world: World, client: str):

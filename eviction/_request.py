@@ -1,0 +1,93 @@
+"""Send one Eviction through `informer.client`, in the version that the server takes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import suppress
+from typing import Any, Final
+from urllib.parse import quote
+from weakref import WeakKeyDictionary
+
+from aiohttp import ClientError
+
+from eviction._status import Answer, read_response
+from eviction.pods import PodRef
+from eviction.refusal import Refusal, RefusalKind, classify, classify_refusal
+from informer.client.api_client import find_api_client
+from informer.client.redirects import RedirectedError
+from informer.client.single_request import exchange
+
+V1: Final = "policy/v1"
+V1BETA1: Final = "policy/v1beta1"
+
+_versions: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+
+
+def client_of(api: Any) -> Any:
+    """Return the ApiClient that was passed, or the one inside an API object such as `CoreV1Api`."""
+    try:
+        return find_api_client(api)
+    except TypeError as error:
+        raise TypeError(f"an eviction needs an ApiClient of kubernetes_asyncio or kubernetes.aio ({error})") from None
+
+
+async def post_eviction(
+    api: Any, pod: PodRef, limit: float, *, dry_run: bool, grace_period: int | None
+) -> Refusal | None:
+    """Return None if the server accepts the eviction within `limit` seconds. Only a bug is raised."""
+    path = f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}/eviction"
+    options: dict[str, Any] = {"preconditions": {"uid": pod.uid}}
+    if grace_period is not None:
+        options["gracePeriodSeconds"] = grace_period
+
+    async def post(version: str) -> Answer:
+        body = {
+            "apiVersion": version,
+            "kind": "Eviction",
+            "metadata": {"name": pod.name, "namespace": pod.namespace},
+            "deleteOptions": options,
+        }
+        reply = await exchange(api, "POST", path, timeout=limit, body=body, query={"dryRun": "All"} if dry_run else {})
+        if reply.content is None:  # the status alone does not tell a pod that is gone from a wrong address
+            raise ConnectionResetError("the connection broke in the middle of the answer")
+        return read_response(reply.status, reply.headers, reply.content, fallback=f"HTTP {reply.status}")
+
+    try:
+        async with asyncio.timeout(limit):
+            version = await _version(api, limit)
+            answer = await post(version)
+            if version == V1 and _refuses_v1(answer):
+                answer = await post(V1BETA1)
+                if not _refuses_v1(answer):
+                    with suppress(TypeError):
+                        _versions[api] = V1BETA1
+    except TimeoutError:
+        return Refusal(RefusalKind.TRANSIENT, f"no answer within {limit:g} s: the pod may or may not be on its way out")
+    except RedirectedError as redirect:
+        answer = read_response(redirect.status, None, str(redirect))
+    except Exception as error:
+        if isinstance(error, (OSError, ClientError, UnicodeDecodeError)) or isinstance(
+            getattr(error, "status", None), int
+        ):
+            return classify_refusal(error)
+        raise
+    return None if answer.status is not None and 200 <= answer.status < 300 else classify(answer)
+
+
+def _refuses_v1(answer: Answer) -> bool:
+    """The server answers 400 and names the version that it does not know. Nothing was evicted."""
+    return answer.status == 400 and V1 in answer.message
+
+
+async def _version(api: Any, limit: float) -> str:
+    """Return `policy/v1`, or `policy/v1beta1` for servers before 1.22. Asks the server once per client."""
+    try:
+        if _versions.get(api) is None:  # raises for a client that cannot be a key, which is never asked
+            reply = await exchange(api, "GET", "/api/v1", timeout=limit)
+            resources = json.loads(reply.content or b"").get("resources", ()) if reply.status == 200 else ()
+            old = any((one.get("name"), one.get("version")) == ("pods/eviction", "v1beta1") for one in resources)
+            _versions[api] = V1BETA1 if old else V1
+        return _versions[api]
+    except Exception:  # noqa: BLE001 - whatever is wrong, the eviction itself will report it
+        return V1
