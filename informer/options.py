@@ -8,9 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 from attrs import field, frozen
 
-from informer.cache.handlers import (
-    require_takes,
-)
+from informer.cache.handlers import require_takes
 from informer.health import Health
 
 if TYPE_CHECKING:
@@ -25,6 +23,9 @@ class InformerOptions:
         initial_list: how all objects are fetched, at first and later: `list` pages through them; `stream` asks for a
             streaming list (Kubernetes 1.32 and later serve them; others are recognised, within 60 s at the worst) and
             spares server and client a large answer; `auto` does the same but gives up after 10 s.
+        consistent_first_list: False lets the server answer the first LIST from its cache, however far that lags
+            (`resourceVersion=0`). That spares etcd in large clusters before Kubernetes 1.31, but the informer may then
+            be synced without an object that exists, or with an old state of it.
         resync_period: seconds after which every handler gets every object again, from the cache; None for never.
         max_backlog: when more changes than this wait for a handler, they are merged by key.
         registry: where metrics go; None for no metrics.
@@ -42,6 +43,7 @@ class InformerOptions:
     """
 
     initial_list: Literal["list", "stream", "auto"] = field(default="list")
+    consistent_first_list: bool = True
     resync_period: float | None = None
     max_backlog: int = 10_000
     registry: CollectorRegistry | None = None

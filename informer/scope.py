@@ -73,6 +73,7 @@ class Scope(Generic[T]):
             connection=self.connection,
             recorder=cache.recorder,
             initial_list=options.initial_list,
+            consistent_first_list=options.consistent_first_list,
             watch_timeout=options.watch_timeout,
             relist_period=options.relist_period,
             name=self.name,

@@ -17,8 +17,8 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 
 # The folders and modules of `informer`, from the ground up. Each may import what stands in a row above it, and its own folder.
 LAYERS = [
-    ["codec", "resource", "selectors", "errors"],
-    ["objects", "_aio"],
+    ["codec", "resource", "selectors", "errors", "timeouts"],
+    ["objects", "_aio", "storage_errors"],
     ["fix_commands"],
     ["problems"],
     ["listerwatcher", "changes", "health", "metrics"],

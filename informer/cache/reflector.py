@@ -46,6 +46,7 @@ from informer.listerwatcher import (
 from informer.metrics import Recorder
 from informer.problems import excerpt
 from informer.resource import Resource
+from informer.storage_errors import is_storage_error
 
 _log = logging.getLogger("informer.reflector")
 
@@ -59,7 +60,7 @@ STREAM_SILENCE_SECONDS = {"list": 60.0, "stream": 60.0, "auto": 10.0}
 EMPTY_PAGES = 100
 """So many empty pages end a LIST: a few are legal, but each costs a request."""
 RELIST_RETRY_SECONDS = 60.0
-"""Seconds of watching before a list that a caller waits for is tried again."""
+"""Seconds of watching before an overdue list is tried again. Unless a caller waits for it, each failure doubles them."""
 
 
 class PendingList(Protocol[T_contra]):
@@ -118,6 +119,7 @@ class Reflector(Generic[T]):
         connection: records every contact and failure, for `health`.
         recorder: counts requests.
         initial_list: `list`, or `stream` or `auto` for streaming lists.
+        consistent_first_list: False lets the server answer the first LIST from a cache that may lag.
         backoff: delays after failures.
         limiter: the bound on requests, whatever else goes wrong.
         rng: a float in [0, 1).
@@ -134,6 +136,7 @@ class Reflector(Generic[T]):
         connection: ConnectionStatus,
         recorder: Recorder,
         initial_list: Literal["list", "stream", "auto"] = "list",
+        consistent_first_list: bool = True,
         backoff: Backoff | None = None,
         limiter: Limiter | None = None,
         rng: Callable[[], float] = random.random,
@@ -154,13 +157,12 @@ class Reflector(Generic[T]):
         self._state = ReflectorState(
             name or str(source.resource),
             StreamingLists(enabled=initial_list != "list"),
-            unconfirmed_seconds=UNCONFIRMED_SECONDS
-            if relist_period is None
-            else min(UNCONFIRMED_SECONDS, relist_period),
+            unconfirmed_seconds=min(UNCONFIRMED_SECONDS, relist_period or math.inf),
+            consistent_first_list=consistent_first_list,
         )
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
-        self._logged_causes: list[tuple[type, int, str]] = []
+        self._logged_causes: list[tuple[object, ...]] = []
         # A list that is wanted although nothing is wrong: when, the callers that wait for it, the watch to interrupt.
         self._relist_at = math.inf
         self._waiting: list[asyncio.Future[None]] = []
@@ -225,10 +227,12 @@ class Reflector(Generic[T]):
         if error is None:
             return
         at_once = self._state.on_error(self._phase, error, asyncio.get_running_loop().time())
-        if self._phase in {Phase.LIST, Phase.STREAM} and not self._state.lists_due:
-            self._schedule_relist(listed=False)
+        if self._phase is not Phase.WATCH and self._state.overdue and not self._state.must_list:
+            self._schedule_relist()
         if not at_once:
             await self._back_off(error)
+        elif self._state.overdue and not self._state.must_list:  # a watch follows, which must not pass for `live`
+            self._connection.failed(error)
 
     async def _send(self, phase: Phase) -> Exception | None:
         """Send one request. Returns its error, if another attempt may succeed."""
@@ -253,14 +257,17 @@ class Reflector(Generic[T]):
             return error
         return None
 
-    def _schedule_relist(self, *, listed: bool) -> None:
-        """Set when the next list is due although nothing is wrong."""
-        now = asyncio.get_running_loop().time()
+    def _schedule_relist(self) -> None:
+        """Set when a watch has to give way to the next list."""
+        state = self._state
+        self._waiting = [published for published in self._waiting if not published.cancelled()]
         if self._waiting:  # they asked during this list, and it may have been too early for them
-            self._relist_at = now if listed else now + RELIST_RETRY_SECONDS
-        elif self._relist_period is not None:
-            jittered = self._relist_period * (0.9 + 0.2 * self._rng())
-            self._relist_at = now + (jittered if listed else self._state.unconfirmed_seconds)
+            delay = RELIST_RETRY_SECONDS if state.overdue else 0.0
+        elif state.overdue:
+            delay = min(state.unconfirmed_seconds, RELIST_RETRY_SECONDS * 2 ** min(state.failed_lists - 1, 10))
+        else:
+            delay = math.inf if self._relist_period is None else self._relist_period * (0.9 + 0.2 * self._rng())
+        self._relist_at = asyncio.get_running_loop().time() + delay
 
     # ------------------------------------------------------------------ failures and their end
 
@@ -294,7 +301,9 @@ class Reflector(Generic[T]):
         )
 
     def _recovered(self) -> None:
-        """Note, and log, that what failed works again."""
+        """Note, and log, that what failed works again. No watch makes up for an overdue list."""
+        if self._state.overdue:
+            return
         failures = self._connection.failures
         self._connection.recovered()
         self._failed_phase = None
@@ -321,7 +330,7 @@ class Reflector(Generic[T]):
         for published in waiting:
             if not published.done():
                 published.set_result(None)
-        self._schedule_relist(listed=True)
+        self._schedule_relist()
 
     async def _fetch_list(self) -> tuple[PendingList[T], str]:
         """Fetch all pages of one snapshot, and its version.
@@ -374,7 +383,8 @@ class Reflector(Generic[T]):
     async def _check_version(self) -> None:
         page = await self._source.list(ListOptions(resource_version="", limit=1))
         self._state.on_version(page.resource_version, asyncio.get_running_loop().time())
-        self._connection.confirmed()
+        if not self._state.overdue:
+            self._connection.confirmed()
 
     # ------------------------------------------------------------------ WATCH, and streaming lists
 
@@ -386,12 +396,13 @@ class Reflector(Generic[T]):
             send_initial_events=stream,
         )
         async with self._source.watch(options) as events, IdleTimeout() as idle:
-            self._connection.watch_opened()
             watch = Watch(state.version, asyncio.get_running_loop().time(), heard=stream)
             if stream:
                 state.streams.on_opened()
                 await self._fetch_and_publish(self._stream_list(events, idle))
                 self._phase = Phase.WATCH  # from here on an error is one of a watch, and no reason to list again
+            if not state.overdue:
+                self._connection.watch_opened()
             await self._follow(events, idle, watch)
         if idle.expired and self._phase is Phase.STREAM:
             message = f"nothing came for {idle.limit:.0f} s, and no mark that the list is complete"
@@ -438,7 +449,7 @@ class Reflector(Generic[T]):
         if lasted < SHORT_WATCH_SECONDS and not watch.heard:
             message = f"watch {self._state.name}: ended after {lasted:.1f} s without an event"
             raise ApiError(message, reason="ShortWatch")
-        if watch.confirmed_at == loop.time():
+        if watch.confirmed_at == loop.time() and not self._state.overdue:
             self._connection.confirmed()
 
     async def _apply_changes(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: Watch) -> None:
@@ -463,7 +474,8 @@ class Reflector(Generic[T]):
                 self._recovered()
             if now >= confirms_from:
                 watch.confirmed_at = now
-                connection.confirmed(by_open_watch=True)
+                if moved or not state.overdue:
+                    connection.confirmed(by_open_watch=True)
             # Only now, when the handlers' tasks are due as well: a turn of its own would cost 20,000 instructions.
             if time_slice.expired():
                 await time_slice.yield_to_loop()
@@ -515,6 +527,9 @@ class _SeenPages:
 
 def describe(error: BaseException, resource: Resource) -> str:
     """An error as one short line; for a sensitive resource without the text of foreign errors, which may quote it."""
+    if is_storage_error(error):  # the object may be in any namespace, whichever is followed
+        command = f"python -m informer scan {resource}{' -A' * resource.namespaced}"
+        return f"{error}; one stored object that the server cannot read may be the cause. To find it, run `{command}`"
     if isinstance(error, InformerError):
         return str(error)
     name = type(error).__name__
@@ -525,9 +540,9 @@ def describe(error: BaseException, resource: Resource) -> str:
     return f"{name}: {text}" if text else name
 
 
-def _cause(error: Exception) -> tuple[type, int, str]:
+def _cause(error: Exception) -> tuple[object, ...]:
     """The cause of a failure, for comparison: without the text, which may differ each time."""
-    return type(error), getattr(error, "status", 0), getattr(error, "reason", "")
+    return type(error), getattr(error, "status", 0), getattr(error, "reason", ""), is_storage_error(error)
 
 
 def _outcome(error: Exception) -> str:

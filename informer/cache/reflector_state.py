@@ -5,6 +5,7 @@ The reflector sends a request, reports here how it ended (`on_list`, `on_version
 
 - As long as watches from our version work, they go on. When they fail, a LIST is tried; when that fails, a watch again.
 - When the server does not know our version any more, only a LIST can help. It asks in other ways until one succeeds.
+- When a list is due and fails, watches go on, but the list is overdue until one succeeds.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from attrs import define, field
 
 from informer.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
 from informer.listerwatcher import ListOptions
+from informer.storage_errors import is_storage_error
 
 _log = logging.getLogger("informer.reflector")
 
@@ -124,25 +126,30 @@ class ReflectorState:
         name: the resource, for log lines.
         streams: decides whether complete lists are streamed.
         unconfirmed_seconds: seconds that a cache may stay unconfirmed while requests fail.
+        consistent_first_list: the first LIST asks for the newest state, not for whatever the server's cache has.
         version: where the next watch begins; empty when only a LIST can tell.
         synced: a complete list has been published.
         require_latest: the next complete list must be the newest state, not "not older than `version`".
-        paged: the first LIST came in pages, so the server has no watch cache for this, and later ones are paged too.
-        only_pages: an answer without a limit is too large, so only pages of the newest state are asked for.
+        paged: there are too many objects for one answer, so later lists are pages of the newest state.
         page_size: how many objects a page may have.
         lists_due: complete lists to try before the next watch, although there is a version.
+        overdue: a list was due and has failed, and none has succeeded since. An open watch proves nothing then: a server
+            that cannot read one object accepts watches on a cache that stands still.
+        failed_lists: LISTs that have failed in a row.
     """
 
     name: str
     streams: StreamingLists
     unconfirmed_seconds: float = UNCONFIRMED_SECONDS
+    consistent_first_list: bool = True
     version: str = field(default="", init=False)
     synced: bool = field(default=False, init=False)
     require_latest: bool = field(default=False, init=False)
     paged: bool = field(default=False, init=False)
-    only_pages: bool = field(default=False, init=False)
     page_size: int = field(factory=lambda: PAGE_SIZE, init=False)
     lists_due: int = field(default=0, init=False)
+    overdue: bool = field(default=False, init=False)
+    failed_lists: int = field(default=0, init=False)
 
     # Whether watches work: failures since the cache was confirmed, and when that was or a LIST was last tried.
     _failures: int = field(default=0, init=False)
@@ -152,8 +159,7 @@ class ReflectorState:
     _failed_version: str = field(default="", init=False)
     _expired: int = field(default=0, init=False)
     _not_understood: bool = field(default=False, init=False)
-    # Whether LISTs work, and their pages.
-    _failed_lists: int = field(default=0, init=False)
+    # Whether the pages of a LIST work.
     _pages: int = field(default=0, init=False)
     _failed_pages: int = field(default=0, init=False)
     # Whether the server was restored.
@@ -164,26 +170,34 @@ class ReflectorState:
 
     def next_phase(self, now: float) -> Phase:
         """The next request."""
-        if not self.version or self.lists_due:
+        if self.must_list:
             return Phase.STREAM if self.streams.usable else Phase.LIST
         if self._watches_fail or (self._failures >= 2 and now - self._checked_at >= self.unconfirmed_seconds):
             return Phase.LIST  # never by a stream, which is a watch as well
         return Phase.CHECK_VERSION if self.silent else Phase.WATCH
 
+    @property
+    def must_list(self) -> bool:
+        """True when a complete list comes before any further watch."""
+        return not self.version or self.lists_due > 0
+
     def list_options(self) -> ListOptions:
         """The first request of a complete LIST.
 
-        Version `0` (whatever is at hand) before the first sync only: a stale watch cache can bring deleted objects back
-        (elastic/cloud-on-k8s#4956). After it the last one seen, without a limit, since a limit beside a version means
-        "exactly that version" and goes past the watch cache. No version, with a limit, for the newest state.
+        No version, with a limit, for the newest state. After the first sync the last version seen will do, but only
+        without a limit: a limit beside a version means "exactly that version", which the store has already. Version `0`
+        (whatever is at hand) only on request, and only before the first sync: a stale watch cache can bring deleted
+        objects back (elastic/cloud-on-k8s#4956).
 
         A form that fails is not repeated for ever: every third failure leads to a LIST of the newest state, and the
         second that fails between its pages to one without pages.
         """
-        latest = self.require_latest or self.only_pages or (self._failed_lists > 0 and self._failed_lists % 3 == 0)
-        version = "" if latest else (self.version if self.synced else "0")
-        whole = self._failed_pages >= 2 or (self.synced and not latest and not self.paged)
-        return ListOptions(resource_version=version, limit=None if whole else self.page_size)
+        limit = None if self._failed_pages >= 2 else self.page_size
+        if self.require_latest or self.paged or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
+            return ListOptions(resource_version="", limit=limit)
+        if self.synced:
+            return ListOptions(resource_version=self.version, limit=None)
+        return ListOptions(resource_version="" if self.consistent_first_list else "0", limit=limit)
 
     @property
     def silent(self) -> bool:
@@ -225,8 +239,8 @@ class ReflectorState:
         self.streams.reset()
         self.advance(version)
         self.synced = True
-        self.require_latest = self._watches_fail = False
-        self.lists_due = self._failed_lists = self._pages = self._failed_pages = 0
+        self.require_latest = self.overdue = self._watches_fail = False
+        self.lists_due = self.failed_lists = self._pages = self._failed_pages = 0
         self._silent_seconds = 0.0
         self._confirmed(now)
 
@@ -267,15 +281,14 @@ class ReflectorState:
         """Note that a request failed. Returns True if the next one may follow without a delay."""
         status = error.status if isinstance(error, ApiError) else 0
         self._failures += status != 401  # a LIST would get 401 as well, with the same credentials
+        if phase is not Phase.WATCH and (self.must_list or is_storage_error(error)):
+            self.overdue = True
+            self.require_latest |= is_storage_error(error)  # the server's cache would answer with the past
         match phase:
+            case Phase.LIST if isinstance(error, AnswerTooLargeError):
+                return self._on_too_large(now)
             case Phase.LIST:
                 self._on_failed_list(now)
-                if isinstance(error, AnswerTooLargeError):
-                    self._failed_pages = 0
-                    first, self.only_pages = not self.only_pages, True
-                    if not first:  # a page was too large: some kinds have a megabyte per object
-                        self.page_size = max(1, self.page_size // 4)
-                    return first
             case Phase.STREAM:
                 self.lists_due = max(0, self.lists_due - 1)
                 if self.streams.on_error(error):
@@ -316,11 +329,20 @@ class ReflectorState:
         self.require_latest |= self.version == self._failed_version
         self._failed_version = self.version
 
+    def _on_too_large(self, now: float) -> bool:
+        """Ask for less in one answer. Returns True the first time, when the next LIST may follow at once."""
+        if self.list_options() == ListOptions(resource_version="", limit=self.page_size):
+            self.page_size = max(1, self.page_size // 4)  # some kinds have a megabyte per object
+        self._on_failed_list(now)
+        self._failed_pages = 0
+        first, self.paged = not self.paged, True
+        return first
+
     def _on_failed_list(self, now: float) -> None:
         self._checked_at = now
         self._watches_fail = False
         self.lists_due = max(0, self.lists_due - 1)
-        self._failed_lists += 1
+        self.failed_lists += 1
         self._failed_pages = self._failed_pages + 1 if self._pages else 0
         self._pages = 0
         self.streams.reset()  # the server is away, which says nothing about them

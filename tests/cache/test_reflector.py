@@ -271,7 +271,7 @@ async def running(
 # ---------------------------------------------------------------------- the table
 
 START: Any = page("10", "a")
-FIRST: tuple[float, str] = (0, "LIST '0' 500")
+FIRST: tuple[float, str] = (0, "LIST '' 500")
 Row: TypeAlias = tuple[str, list[Any], list[tuple[float, str]], list[str]]
 ROWS: list[Row] = [
     # ------------------------------------------------------------------ first LIST and clean ends
@@ -384,13 +384,13 @@ ROWS: list[Row] = [
         for error in KEEP_VERSION
     ],
     *[
-        (f"first LIST refused: {error!r:.60}", [error, error, START], [FIRST, (0.8, "LIST '0' 500"), (2.4, "LIST '0' 500"), (2.4, "WATCH '10'")], ["all 10: a"])
+        (f"first LIST refused: {error!r:.60}", [error, error, START], [FIRST, (0.8, "LIST '' 500"), (2.4, "LIST '' 500"), (2.4, "WATCH '10'")], ["all 10: a"])
         for error in KEEP_VERSION
     ],
     (
         "the client cancels what waits for it",
         [asyncio.CancelledError(), START, asyncio.CancelledError(), [item("b", "11"), asyncio.CancelledError()]],
-        [FIRST, (0.8, "LIST '0' 500"), (0.8, "WATCH '10'"), (2.4, "WATCH '10'"), (5.6, "WATCH '11'")],
+        [FIRST, (0.8, "LIST '' 500"), (0.8, "WATCH '10'"), (2.4, "WATCH '10'"), (5.6, "WATCH '11'")],
         ["all 10: a", "item b 11"],
     ),
     # ------------------------------------------------------------------ lost events
@@ -406,7 +406,7 @@ ROWS: list[Row] = [
     (
         "pages at first: pages later",
         [page("10", "a", token="t1"), page("10"), [StreamBrokenError("x")], page("20", "b", token="t2"), page("20", "c")],
-        [FIRST, (0, "PAGE t1 500 -"), (0, "WATCH '10'"), (0.8, "LIST '10' 500"), (0.8, "PAGE t2 500 -"), (0.8, "WATCH '20'")],
+        [FIRST, (0, "PAGE t1 500 -"), (0, "WATCH '10'"), (0.8, "LIST '' 500"), (0.8, "PAGE t2 500 -"), (0.8, "WATCH '20'")],
         ["all 10: a", "all 20: b c"],
     ),
     (
@@ -436,27 +436,27 @@ ROWS: list[Row] = [
     (
         "a page fails otherwise",
         [page("10", "a", token="t1"), ApiError("no", status=503), page("12", "b")],
-        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '0' 500"), (0.8, "WATCH '12'")],
+        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '' 500"), (0.8, "WATCH '12'")],
         ["all 12: b"],
     ),
-    ("a list without version", [page("", "a"), START], [FIRST, (0.8, "LIST '0' 500"), (0.8, "WATCH '10'")], ["all 10: a"]),
+    ("a list without version", [page("", "a"), START], [FIRST, (0.8, "LIST '' 500"), (0.8, "WATCH '10'")], ["all 10: a"]),
     ("a later list without version", [START, EXPIRED, page(""), page("12")], [FIRST, (0, "WATCH '10'"), (0, "LIST '' 500"), (0.8, "LIST '' 500"), (0.8, "WATCH '12'")], ["all 10: a", "all 12:"]),
     (
         "the same token again",
         [page("10", "a", token="t1"), page("10", "b", token="t1"), START],
-        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '0' 500"), (0.8, "WATCH '10'")],
+        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '' 500"), (0.8, "WATCH '10'")],
         ["all 10: a"],
     ),
     (
         "tokens in a circle, again and again: at last without pages",
         [page("10", "a", token="t1"), page("10", "b", token="t2"), page("10", "c", token="t1")] * 2 + [START],
-        [FIRST, (0, "PAGE t1 500 -"), (0, "PAGE t2 500 -"), (0.8, "LIST '0' 500"), (0.8, "PAGE t1 500 -"), (0.8, "PAGE t2 500 -"), (2.4, "LIST '0' all"), (2.4, "WATCH '10'")],
+        [FIRST, (0, "PAGE t1 500 -"), (0, "PAGE t2 500 -"), (0.8, "LIST '' 500"), (0.8, "PAGE t1 500 -"), (0.8, "PAGE t2 500 -"), (2.4, "LIST '' all"), (2.4, "WATCH '10'")],
         ["all 10: a"],
     ),
     (
         "the same page under another token",
         [page("10", "a", token="t1"), page("10", "a"), START],
-        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '0' 500"), (0.8, "WATCH '10'")],
+        [FIRST, (0, "PAGE t1 500 -"), (0.8, "LIST '' 500"), (0.8, "WATCH '10'")],
         ["all 10: a"],
     ),
     # ------------------------------------------------------------------ the check of the server's version
@@ -544,26 +544,26 @@ STREAMED: list[Row] = [
     (
         "two ends without the mark",
         [[item("a", "7")], [item("a", "7")], START, EXPIRED, page("20")],
-        [STREAM, (0.8, "STREAM ''"), (2.4, "LIST '0' 500"), (2.4, "WATCH '10'"), (2.4, "LIST '' 500"), (2.4, "WATCH '20'")],
+        [STREAM, (0.8, "STREAM ''"), (2.4, "LIST '' 500"), (2.4, "WATCH '10'"), (2.4, "LIST '' 500"), (2.4, "WATCH '20'")],
         ["all 10: a", "all 20:"],
     ),
     (
         "two streams cut before the mark",
         [[item("a", "7"), ApiError("reset")], [ConnectionResetError("reset")], START],
-        [STREAM, (0.8, "STREAM ''"), (2.4, "LIST '0' 500"), (2.4, "WATCH '10'")],
+        [STREAM, (0.8, "STREAM ''"), (2.4, "LIST '' 500"), (2.4, "WATCH '10'")],
         ["all 10: a"],
     ),
     (
         "60 s of silence",
         [[5, item("a", "7"), FOREVER], START, EXPIRED],
-        [STREAM, (65, "LIST '0' 500"), (65, "WATCH '10'"), (65, "LIST '' 500")],
+        [STREAM, (65, "LIST '' 500"), (65, "WATCH '10'"), (65, "LIST '' 500")],
         ["all 10: a"],
     ),
     ("59 s of silence", [[59, item("a", "7"), 59, marked("10"), 200, item("b", "11")]], [STREAM, (318, "WATCH '11'")], ["all 10: a", "item b 11"]),
     (
         "may list but not watch",
         [ApiError("no", status=403), START, ApiError("no", status=403)],
-        [STREAM, (0.8, "LIST '0' 500"), (0.8, "WATCH '10'"), (2.4, "WATCH '10'")],
+        [STREAM, (0.8, "LIST '' 500"), (0.8, "WATCH '10'"), (2.4, "WATCH '10'")],
         ["all 10: a"],
     ),
     (
@@ -637,7 +637,7 @@ async def test_auto_lists_sooner() -> None:
     """When the way is chosen automatically, a streaming list that stays silent should cost seconds, not a minute."""
     async with running(Source([[FOREVER], START]), initial_list="auto") as one:
         await one.until(60)
-        assert one.source.calls == [STREAM, (10, "LIST '0' 500"), (10, "WATCH '10'")]
+        assert one.source.calls == [STREAM, (10, "LIST '' 500"), (10, "WATCH '10'")]
 
 
 async def test_unidentifiable_objects_are_counted() -> None:
@@ -745,7 +745,7 @@ async def test_pages_do_not_pass_the_limiter_and_restarts_do() -> None:
         await one.until(20)
         starts = [(time, text) for time, text in source.calls if not text.startswith("PAGE")]
         assert starts == [
-            (0, "LIST '0' 500"),
+            (0, "LIST '' 500"),
             (0, "LIST '' 500"),
             (0, "LIST '' all"),
             (0, "WATCH '20'"),
@@ -852,7 +852,7 @@ async def test_relist_of_several() -> None:
     async with running(Source([START, FOREVER, 5, page("20", "b"), page("30", "c")])) as one:
         await one.until(10)
         await asyncio.gather(*(one.reflector.relist() for _ in range(3)))
-        assert [text for _, text in one.source.calls].count("LIST '' 500") == 1
+        assert [text for _, text in one.source.calls[1:]].count("LIST '' 500") == 1
 
 
 async def test_relist_given_up() -> None:
@@ -1005,7 +1005,7 @@ async def test_an_answer_that_is_too_large() -> None:
         page("20", "a", token="u"),
         page("20"),
     ]
-    async with running(Source(answers)) as one:
+    async with running(Source(answers), consistent_first_list=False) as one:
         await one.until(200)
         lists = [(time, text) for time, text in one.source.calls if not text.startswith("WATCH")]
         assert [text for _, text in lists] == [
@@ -1024,7 +1024,6 @@ async def test_pages_that_are_too_large() -> None:
     answers = [
         too_large,
         too_large,
-        too_large,
         page("10", "a", token="t"),
         page("10", "b"),
         StreamBrokenError("x"),
@@ -1033,7 +1032,7 @@ async def test_pages_that_are_too_large() -> None:
     async with running(Source(answers)) as one:
         await one.until(200)
         lists = [text for _, text in one.source.calls if not text.startswith("WATCH")]
-    assert lists == ["LIST '0' 500", "LIST '' 500", "LIST '' 125", "LIST '' 31", "PAGE t 31 -", "LIST '' 31"]
+    assert lists == ["LIST '' 500", "LIST '' 125", "LIST '' 31", "PAGE t 31 -", "LIST '' 31"]
 
 
 @pytest.mark.parametrize("bug", [AttributeError("x"), TypeError("x"), NameError("x")], ids=repr)
@@ -1269,7 +1268,7 @@ async def test_server(server: FakeApiServer) -> None:
         await server.wait_until(lambda: server.open_watches(WIDGETS) == 1)
         server.create(WIDGETS, {"metadata": {"name": "b"}})
         await one.until(4 * 3600)
-        assert asked(server)[:2] == [("list", "0", "500"), ("watch", "40", None)]
+        assert asked(server)[:2] == [("list", "", "500"), ("watch", "40", None)]
         assert len(server.lists()) == 1
         assert all(request.query["resourceVersion"] == "41" for request in server.watches()[1:])
         assert one.store.calls[:2] == ["all 40: default/a", "item default/b 41"]
@@ -1289,7 +1288,7 @@ async def test_server_expires(server: FakeApiServer, in_stream: bool) -> None:
         server.compact()
         await one.until(60)
         assert [(verb, version) for verb, version, _ in asked(server) if verb == "list"] == [
-            ("list", "0"),
+            ("list", ""),
             ("list", ""),
         ]
         assert one.store.calls[-1].endswith(": default/b")
@@ -1310,7 +1309,7 @@ async def test_server_restored(server: FakeApiServer) -> None:
         await one.until(1500)
         assert one.store.calls[-1] == f"all {old}: default/a"
         assert [request for request in asked(server) if request[0] == "list"][:3] == [
-            ("list", "0", "500"),
+            ("list", "", "500"),
             ("list", "", "1"),
             ("list", "", "500"),
         ]
@@ -1320,8 +1319,8 @@ async def test_server_restored(server: FakeApiServer) -> None:
     ("rule", "expected"),
     [
         ("marked", [("watch", "", None)]),
-        ("refused", [("watch", "", None), ("list", "0", "500"), ("watch", None, None)]),
-        ("unmarked", [("watch", "", None), ("list", "0", "500"), ("watch", None, None)]),
+        ("refused", [("watch", "", None), ("list", "", "500"), ("watch", None, None)]),
+        ("unmarked", [("watch", "", None), ("list", "", "500"), ("watch", None, None)]),
     ],
 )
 async def test_server_streams(

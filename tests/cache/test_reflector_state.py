@@ -87,7 +87,7 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
         (lambda s: None, ListOptions(resource_version="0", limit=500)),
         (lambda s: s.on_list("40", 0), NOT_OLDER),
         (lambda s: (s.on_list("40", 0), s.advance("abc-7")), ListOptions(resource_version="abc-7", limit=None)),
-        (_paged, ListOptions(resource_version="40", limit=500)),
+        (_paged, LATEST),
         (lambda s: (s.on_list("40", 0), s.on_error(Phase.WATCH, EXPIRED, 0)), LATEST),
         (lambda s: (s.on_list("40", 0), s.on_error(Phase.LIST, TOO_LARGE, 0)), LATEST),
         (lambda s: (s.on_list("40", 0), s.on_error(Phase.WATCH, GONE_KIND, 0)), LATEST),
@@ -100,15 +100,18 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
         (lambda s: _lists_fail(s, 2), ListOptions(resource_version="0", limit=500)),
         (lambda s: _lists_fail(s, 3), LATEST),
         (lambda s: _lists_fail(s, 4), ListOptions(resource_version="0", limit=500)),
-        (lambda s: _pages_fail(s, 1), ListOptions(resource_version="0", limit=500)),
-        (lambda s: _pages_fail(s, 2), ListOptions(resource_version="0", limit=None)),
-        (lambda s: (_pages_fail(s, 2), _lists_fail(s, 2)), ListOptions(resource_version="0", limit=500)),
+        (lambda s: _pages_fail(s, 1), LATEST),
+        (lambda s: _pages_fail(s, 2), ListOptions(resource_version="", limit=None)),
+        (lambda s: (_pages_fail(s, 2), _lists_fail(s, 2)), LATEST),
     ],
 )
-def test_list_options(lead_up: Callable[[ReflectorState], object], expected: ListOptions) -> None:
-    """When a complete LIST is due, it should ask for `0` before the first sync only, then "not older", or the newest."""
-    state = new("x")
+@pytest.mark.parametrize("consistent", [True, False])
+def test_list_options(lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool) -> None:
+    """When a complete LIST is due, it should ask for the newest state or "not older"; for `0` only at first, on request."""
+    state = ReflectorState("x", StreamingLists(enabled=False), consistent_first_list=consistent)
     lead_up(state)
+    if consistent and expected.resource_version == "0":
+        expected = ListOptions(resource_version="", limit=expected.limit)
     assert state.list_options() == expected
 
 

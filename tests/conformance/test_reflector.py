@@ -107,7 +107,7 @@ async def test_stopped_during_a_silent_watch(seconds: float) -> None:
     source = Scripted()
     async with following(source):
         await asyncio.sleep(seconds)
-    assert source.asked == ["LIST rv=0 limit=500", "WATCH rv=1"]
+    assert source.asked == ["LIST rv= limit=500", "WATCH rv=1"]
     assert (source.opened, source.closed) == (1, 1)
 
 
@@ -154,7 +154,7 @@ async def test_resync_that_fails(caplog: pytest.LogCaptureFixture) -> None:
         await asyncio.sleep(3.5)
         assert informer.health.state == "live"
     assert seen == ["a"] * 3
-    assert source.asked == ["LIST rv=0 limit=500", "WATCH rv=1"]
+    assert source.asked == ["LIST rv= limit=500", "WATCH rv=1"]
     assert [one.levelno for one in caplog.records] == [logging.ERROR]
 
 
@@ -175,7 +175,7 @@ async def test_stream_that_ends_at_once(seconds: float) -> None:
         assert "ended after 0.0 s without an event" in (informer.health.last_error or "")
         assert informer.health.consecutive_failures == 1
         await asyncio.sleep(60)
-        assert source.asked == ["LIST rv=0 limit=500", *["WATCH rv=1"] * 3, "LIST rv=1", "WATCH rv=1"]
+        assert source.asked == ["LIST rv= limit=500", *["WATCH rv=1"] * 3, "LIST rv=1", "WATCH rv=1"]
         assert (source.opened, source.closed) == (4, 3)
 
 
@@ -204,7 +204,7 @@ async def test_events_change_the_store() -> None:
         assert informer.lister.get("bar", namespace="default").resource_version == "55"
         assert [entry.key for entry in informer.lister.withheld()] == ["default/web"]
         await asyncio.sleep(5)
-        assert source.versions("LIST") == ["0", "32"]
+        assert source.versions("LIST") == ["", "32"]
     assert told[2:] == ["quarantined web", "delete foo@6", "update bar@1 to bar@55", "add baz@32"]
 
 
@@ -249,7 +249,7 @@ async def test_storage_read_error_inside_the_stream() -> None:
     )
     async with following(source) as (informer, told):
         await asyncio.sleep(5)
-        assert source.asked == ["LIST rv=0 limit=500", "WATCH rv=3", "LIST rv=4", "WATCH rv=5"]
+        assert source.asked == ["LIST rv= limit=500", "WATCH rv=3", "LIST rv=4", "WATCH rv=5"]
         assert names(informer) == ["a", "b", "c"]
     assert told[3:] == ["add foo@4", "delete foo@4 unknown"]
 
@@ -292,7 +292,7 @@ async def test_list_and_watch_on_the_wire(server: FakeApiServer) -> None:
     version = server.resource_version
     async with server.api_client() as api, following(ApiListerWatcher(api, PODS)):
         listed, watched = server.requests
-    assert listed.query == {"resourceVersion": "0", "limit": "500"}
+    assert listed.query == {"resourceVersion": "", "limit": "500"}
     assert 300 <= int(watched.query["timeoutSeconds"]) < 600
     assert {name: text for name, text in watched.query.items() if name != "timeoutSeconds"} == {
         "watch": "true",
@@ -346,7 +346,7 @@ async def test_delays_while_the_connection_is_refused(times: int) -> None:
         assert delays.pop(listed) == 0.0
         assert 600 <= sum(delays[:listed]) < 630
     assert delays == [0.0, *(round(delay, 3) for delay in expected)]
-    assert asked == ["LIST rv=0 limit=500", *["WATCH rv=1"] * (times + 1)]
+    assert asked == ["LIST rv= limit=500", *["WATCH rv=1"] * (times + 1)]
 
 
 @pytest.mark.upstream("reflector_test.go: NewReflectorWithCustomBackoff", verdict="same")
@@ -375,7 +375,7 @@ async def test_too_many_requests_cost_no_list() -> None:
     source = Scripted(watches=[TOO_MANY] * 4)
     async with following(source):
         await asyncio.sleep(300)
-    assert source.asked == ["LIST rv=0 limit=500", *["WATCH rv=1"] * 5]
+    assert source.asked == ["LIST rv= limit=500", *["WATCH rv=1"] * 5]
 
 
 @pytest.mark.upstream(
@@ -389,7 +389,7 @@ async def test_internal_errors_inside_the_stream() -> None:
     async with reflecting(source):
         await asyncio.sleep(1200)
     watches = ["WATCH rv=1"] * 3
-    assert source.asked[:9] == ["LIST rv=0 limit=500", *watches, "LIST rv=1", *watches, "LIST rv= limit=500"]
+    assert source.asked[:9] == ["LIST rv= limit=500", *watches, "LIST rv=1", *watches, "LIST rv= limit=500"]
     assert source.asked[9:].count("LIST rv=1") == 1
     delays = [delay for delay in source.delays if delay]
     assert delays[:6] == [1.8, 2.6, 4.2, 7.4, 13.8, 26.6]
@@ -416,7 +416,7 @@ async def test_all_pages_with_one_size() -> None:
     )
     async with following(source) as (informer, _):
         assert names(informer) == [*letters]
-        assert source.asked[:3] == ["LIST rv=0 limit=500", "LIST limit=500 continue=C1", "LIST limit=500 continue=C2"]
+        assert source.asked[:3] == ["LIST rv= limit=500", "LIST limit=500 continue=C1", "LIST limit=500 continue=C2"]
 
 
 @pytest.mark.upstream("reflector_test.go: NotPaginatingNotConsistentReads", verdict="same")
@@ -428,13 +428,17 @@ async def test_list_at_a_version_has_no_limit() -> None:
     assert source.asked[2] == "LIST rv=10"
 
 
-@pytest.mark.upstream("reflector_test.go: PaginatingNonConsistentReadsIfWatchCacheDisabled", verdict="same")
+@pytest.mark.upstream(
+    "reflector_test.go: PaginatingNonConsistentReadsIfWatchCacheDisabled",
+    verdict="stricter",
+    reason="they are pages of the newest state: a limit beside a version brings exactly the state that the cache has",
+)
 async def test_pages_at_first_mean_pages_later() -> None:
-    """When the first LIST came in pages, the server has no watch cache, so a later one should have a limit as well."""
+    """When the first LIST came in pages, a later one should have a limit as well, and so no version."""
     source = Scripted([page("10", *pods("a"), token="C1"), page("10", *pods("b"))], [[BROKEN]])
     async with following(source):
         await asyncio.sleep(5)
-    assert source.asked[3] == "LIST rv=10 limit=500"
+    assert source.asked[3] == "LIST rv= limit=500"
 
 
 @pytest.mark.upstream("reflector_test.go: ResyncWithResourceVersion", verdict="same")
@@ -444,7 +448,7 @@ async def test_second_list_asks_for_the_version_reached() -> None:
     async with following(source) as (informer, _):
         assert names(informer) == [*"abcd"]
         await asyncio.sleep(5)
-        assert source.versions("LIST") == ["0", "10"]
+        assert source.versions("LIST") == ["", "10"]
         assert names(informer) == [*"abcdefgh"]
 
 
@@ -454,7 +458,7 @@ async def test_expired_version() -> None:
     source = Scripted([page("10", *pods(*"abcd")), EXPIRED, page("11", *pods(*"abcdefgh"))], [[BROKEN]])
     async with following(source) as (informer, _):
         await asyncio.sleep(5)
-        assert source.versions("LIST") == ["0", "10", ""]
+        assert source.versions("LIST") == ["", "10", ""]
         assert source.delays[-2] == 0.0
         assert names(informer) == [*"abcdefgh"]
 
@@ -478,7 +482,7 @@ async def test_expired_continue_token() -> None:
     async with following(source) as (informer, told):
         assert names(informer) == ["c", "d"]
         assert source.asked[:5] == [
-            "LIST rv=0 limit=500",
+            "LIST rv= limit=500",
             "LIST limit=500 continue=C1",
             "LIST rv= limit=500",
             "LIST limit=500 continue=C2",
@@ -502,7 +506,7 @@ async def test_version_ahead_of_the_server() -> None:
     )
     async with reflecting(source):
         await asyncio.sleep(60)
-    assert source.versions("LIST") == ["0", "20", "", "30", "", "40", ""]
+    assert source.versions("LIST") == ["", "20", "", "30", "", "40", ""]
     lists = [time for (options, time), text in zip(source.calls, source.asked, strict=True) if text[:4] == "LIST"]
     assert lists[2] == lists[1]
     assert lists[4] - lists[3] >= 0.8

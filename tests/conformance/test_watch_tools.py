@@ -107,7 +107,7 @@ async def test_streams_that_close_again_and_again() -> None:
         await asyncio.sleep(120)
     assert told == [f"add p{version}@{version}" for version in versions]
     assert source.versions("WATCH") == ["1", *versions]
-    assert source.versions("LIST") == ["0"]
+    assert source.versions("LIST") == [""]
 
 
 # ---------------------------------------------------------------- Until

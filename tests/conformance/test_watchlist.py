@@ -60,11 +60,11 @@ TOO_MANY = ApiError("slow down", status=429, reason="TooManyRequests")
 @pytest.mark.parametrize(
     ("initial_list", "can_stream", "expected"),
     [
-        ("list", True, ["LIST rv=0 limit=500", "WATCH rv=1"]),
+        ("list", True, ["LIST rv= limit=500", "WATCH rv=1"]),
         ("stream", True, ["STREAM rv="]),
-        ("stream", False, ["STREAM rv=", "LIST rv=0 limit=500", "WATCH rv=1"]),
+        ("stream", False, ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]),
         ("auto", True, ["STREAM rv="]),
-        ("auto", False, ["STREAM rv=", "LIST rv=0 limit=500", "WATCH rv=1"]),
+        ("auto", False, ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]),
     ],
 )
 async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expected: list[str]) -> None:
@@ -92,7 +92,7 @@ async def test_silence_before_the_mark(caplog: pytest.LogCaptureFixture, initial
         await asyncio.sleep(2)
         assert names(informer) == ["a"]
         await asyncio.sleep(240)  # the watch is as silent
-    assert source.asked == ["STREAM rv=", "LIST rv=0 limit=500", "WATCH rv=1"]
+    assert source.asked == ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]
     [warning] = [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
     assert f"nothing came for {seconds:.0f} s" in warning
 
@@ -133,7 +133,7 @@ async def test_errors_of_a_streaming_list() -> None:
     refused = ApiError("x", status=503, reason="ServiceUnavailable")
     source = Scripted([page("1", *pods("p1"))], [refused, [BROKEN], [BROKEN], [pod("p2", "2"), 1.0, BROKEN]])
     async with following(source, initial_list="stream") as (informer, _):
-        assert source.asked == [*["STREAM rv="] * 3, "LIST rv=0 limit=500", "WATCH rv=1"]
+        assert source.asked == [*["STREAM rv="] * 3, "LIST rv= limit=500", "WATCH rv=1"]
         await asyncio.sleep(30)
         assert source.asked[5:] == ["LIST rv=2", "WATCH rv=1"]
         assert names(informer) == ["p1"]
@@ -145,7 +145,7 @@ async def test_a_server_that_trips_over_streaming_lists(status: int) -> None:
     source = Scripted([page("1", *pods("p1"))], [ApiError("x", status=status), [SILENCE]])
     async with following(source, initial_list="stream") as (informer, _):
         await asyncio.sleep(1)
-        assert source.asked == ["STREAM rv=", "LIST rv=0 limit=500", "WATCH rv=1"]
+        assert source.asked == ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]
         assert names(informer) == ["p1"]
 
 
@@ -162,7 +162,7 @@ async def test_a_server_without_streaming_lists(status: int) -> None:
         assert names(informer) == ["p1", "p2"]
         assert source.delays == [0.0, 0.0]
         await asyncio.sleep(5)
-    assert source.asked == ["STREAM rv=", "LIST rv=0 limit=500", "WATCH rv=1", "LIST rv=2", "WATCH rv=1"]
+    assert source.asked == ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1", "LIST rv=2", "WATCH rv=1"]
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: synced after marker", verdict="same")
@@ -285,9 +285,9 @@ async def test_pages_of_a_list(pages: int) -> None:
     async with following(source) as (informer, _):
         assert names(informer) == [f"p{n}" for n in range(1, pages + 1)]
         await asyncio.sleep(10)
-    expected = ["LIST rv=0 limit=500", *(f"LIST limit=500 continue=C{n}" for n in range(1, pages)), "WATCH rv=5"]
+    expected = ["LIST rv= limit=500", *(f"LIST limit=500 continue=C{n}" for n in range(1, pages)), "WATCH rv=5"]
     assert source.asked[: len(expected)] == expected
-    assert source.asked[len(expected)] == ("LIST rv=5 limit=500" if pages > 1 else "LIST rv=5")
+    assert source.asked[len(expected)] == ("LIST rv= limit=500" if pages > 1 else "LIST rv=5")
 
 
 @pytest.mark.upstream(

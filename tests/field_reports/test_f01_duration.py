@@ -54,7 +54,7 @@ async def test_f01_a_duration_without_unit_takes_out_one_object_and_not_the_list
         (recovered,) = world.log.at(logging.WARNING, "recovered")
         assert "team-a/b" in recovered.getMessage()
         assert len(world.log.errors()) == 1
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=100"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100"]
 
 
 async def test_f01_the_fix_command_with_a_value_in_it_heals_the_object(world: World) -> None:

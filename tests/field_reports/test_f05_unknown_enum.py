@@ -29,11 +29,11 @@ async def test_f05_a_bad_object_in_motion_costs_no_request_and_one_line(world: W
         assert entry.resource_version == "260"
         assert entry.times_seen == 61
         assert len(world.log.errors()) == 1
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=200"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=200"]
         await world.until(70)
         assert not follower.quarantine
         assert follower.calls == ["quarantined new", "add ok"]
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=200", "WATCH rv=261"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=200", "WATCH rv=261"]
         assert follower.informer.lister.complete
         await asyncio.sleep(4 * REMIND_EVERY)
         assert len(world.log.errors()) == 1
@@ -44,7 +44,7 @@ async def test_f05_the_version_moves_on_over_a_bad_event_that_is_the_last(world:
     world.on_watch([Wait(1), EV("ADDED", W("new", "201", "u2", {"mode": "Adaptive"})), Wait(1)], SILENT)
     async with world.follow() as follower:
         await world.until(30)
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=200", "WATCH rv=201"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=200", "WATCH rv=201"]
         assert follower.entry("new").times_seen == 1
 
 

@@ -18,7 +18,7 @@ async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bo
         assert follower.informer.health.synced
         assert follower.store == []
         assert follower.informer.lister.complete
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=7"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=7"]
         assert not world.log.at(30)
 
 
@@ -28,7 +28,7 @@ async def test_f06_null_items_make_a_list_whatever_its_kind_is_called(world: Wor
     world.on_watch(SILENT)
     async with world.follow() as follower:
         assert follower.store == []
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=7"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=7"]
 
 
 async def test_f06_an_answer_that_is_no_list_empties_no_store(world: World) -> None:
@@ -63,4 +63,4 @@ async def test_f06_null_is_judged_where_it_stands(world: World) -> None:
         assert len(said) == 4
         assert not follower.informer.lister.complete
         assert follower.informer.health.quarantined == 1
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=7"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=7"]

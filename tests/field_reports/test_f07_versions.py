@@ -42,7 +42,7 @@ async def test_f07_an_object_that_turns_bad_is_not_served_as_if_current(world: W
         assert not follower.quarantine
         await world.until(6)
         assert follower.calls == ["add x", "update x", "quarantined x", "add x", "add y"]
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=999998", "WATCH rv=abc-7"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=999998", "WATCH rv=abc-7"]
 
 
 async def test_f07_no_version_is_too_old_to_be_applied(world: World) -> None:

@@ -46,7 +46,7 @@ async def test_f09_text_arrives_as_it_was_sent_and_what_is_no_text_is_withheld(w
         assert follower.calls == ["add u", "add v", "quarantined bin", "add good"]
         assert len(world.log.errors()) == 1
         assert "\ufffd" not in world.log.errors()[0].getMessage()
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=10"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10"]
         await world.until(10)
         assert world.asked()[2:] == ["WATCH rv=14"]
         assert follower.informer.health.state == "live"
@@ -72,7 +72,7 @@ async def test_f09_without_a_key_it_is_counted_as_unidentifiable(world: World) -
         assert not follower.quarantine
         assert len(world.log.errors("unidentifiable event")) == 1
         assert not follower.informer.lister.complete
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=10", "WATCH rv=16"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10", "WATCH rv=16"]
 
 
 async def test_f09_the_same_bytes_in_a_list_harm_only_themselves(world: World) -> None:

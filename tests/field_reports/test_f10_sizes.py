@@ -35,7 +35,7 @@ async def test_f10_long_lines_are_lines(world: World) -> None:
         (record,) = world.log.errors()
         assert len(record.getMessage().encode()) < 4 * KIB
         assert max(len(str(value)) for value in vars(record).values()) < 8 * KIB  # nor in the record's extras
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=10"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10"]
 
 
 async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> None:
@@ -70,7 +70,7 @@ async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> N
     assert sent < limit + 24 * MIB  # the rest fills the kernel's buffers
     assert peak < 3 * limit
     # The event cannot be skipped unseen: a delay, and a LIST.
-    assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=10", "LIST rv=10", "WATCH rv=50"]
+    assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10", "LIST rv=10", "WATCH rv=50"]
     assert world.times("list")[1] - world.times("watch")[0] >= 0.8
 
 

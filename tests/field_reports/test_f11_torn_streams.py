@@ -94,5 +94,5 @@ async def test_f11_a_torn_last_line_is_as_if_never_sent(world: World, end: End) 
         assert follower.get("a").metadata.resource_version == "21"
         assert follower.calls == ["add a"]
         assert not follower.quarantine
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=20", "WATCH rv=21"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=20", "WATCH rv=21"]
         assert len(world.log.at(logging.WARNING)) <= 1

@@ -18,7 +18,7 @@ async def test_f12_a_gone_version_leads_to_one_new_list(world: World) -> None:
     world.on_watch([GONE], SILENT)
     async with world.follow() as follower:
         await world.until(30)
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=500", "LIST rv= limit=500", "WATCH rv=9001"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=500", "LIST rv= limit=500", "WATCH rv=9001"]
         assert world.times("list")[1] < 0.5  # the first time at once
         assert follower.calls == ["add a", "update a", "add b"]
         assert len(follower.changes) == 3
@@ -53,6 +53,6 @@ async def test_f12_pairs_of_list_and_410_slow_down(world: World, shape: str) -> 
         gaps = [later - earlier for earlier, later in itertools.pairwise(lists)]
         assert gaps[-1] > gaps[1]
         queries = [one.query.get("resourceVersion", "") for one in world.server.lists()]
-        assert queries == ["0"] + [""] * (len(lists) - 1)
+        assert queries == [""] * len(lists)
         assert follower.calls == ["add a"]
         assert follower.store == ["a"]

@@ -26,7 +26,7 @@ async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
         assert not follower.quarantine
         assert follower.calls == ["add a", "add c", "add d", "add e"]
         assert world.asked() == [
-            "LIST rv=0 limit=500",
+            "LIST rv= limit=500",
             "LIST limit=500 continue=t1",
             "LIST limit=500 continue=t2",
             "LIST rv= limit=500",

@@ -17,7 +17,7 @@ async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World
         watches = world.times("watch")
         assert 3 <= len(watches) <= 10
         asked = world.asked()
-        assert asked[:4] == ["LIST rv=0 limit=500", *["WATCH rv=40"] * 3]
+        assert asked[:4] == ["LIST rv= limit=500", *["WATCH rv=40"] * 3]
         assert asked[4] == "LIST rv=40"  # it does not insist
         gaps = [later - earlier for earlier, later in itertools.pairwise(watches)]
         assert gaps[1] > gaps[0] >= 0.8
@@ -33,7 +33,7 @@ async def test_f14_a_watch_that_lived_and_brought_nothing_is_no_reason_to_list(w
     async with world.follow():
         await world.until(3000)
         asked = world.asked()
-        assert asked[0] == "LIST rv=0 limit=500"
+        assert asked[0] == "LIST rv= limit=500"
         assert set(asked[1:]) == {"WATCH rv=40"}
         assert 9 <= len(asked) - 1 <= 11
         assert not world.log.at(30)
@@ -49,7 +49,7 @@ async def test_f14_the_probe_for_a_restored_server_is_no_relist(world: World) ->
         world.server.end_watches()
         await world.until(1000)
         asked = world.asked()
-        assert asked[:3] == ["LIST rv=0 limit=500", *[f"WATCH rv={version}"] * 2]
+        assert asked[:3] == ["LIST rv= limit=500", *[f"WATCH rv={version}"] * 2]
         assert asked[3] == "LIST rv= limit=1"
         assert asked[4] == f"WATCH rv={version}"
         assert follower.calls == ["add a"]

@@ -36,7 +36,7 @@ async def test_f15_the_version_is_dropped_and_a_smaller_one_accepted(world: Worl
     async with world.follow() as follower:
         await world.until(60)
         asked = world.asked()
-        assert asked[:2] == ["LIST rv=0 limit=500", f"WATCH rv={OLD}"]
+        assert asked[:2] == ["LIST rv= limit=500", f"WATCH rv={OLD}"]
         assert asked[-2:] == ["LIST rv= limit=500", "WATCH rv=363780100"]
         assert 1 <= sum(OLD in one for one in asked[2:]) <= 2
         assert not any("rv=0" in one for one in asked[1:])
@@ -58,7 +58,7 @@ async def test_f15_a_plain_504_drops_nothing(world: World, answer: faults.Answer
     world.on_watch(*[answer] * 4, SILENT)
     async with world.follow() as follower:
         await world.until(60)
-        assert world.asked() == ["LIST rv=0 limit=500", *[f"WATCH rv={OLD}"] * 5]
+        assert world.asked() == ["LIST rv= limit=500", *[f"WATCH rv={OLD}"] * 5]
         gaps = [b - a for a, b in zip(world.times("watch"), world.times("watch")[1:], strict=False)]
         assert all(gap >= 0.8 * 2**i for i, gap in enumerate(gaps))
         assert follower.store == ["a"]

@@ -22,7 +22,7 @@ async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -
     world.on_watch([EV("BOOKMARK", HOLLOW), Wait(1), End.RESET], SILENT)
     async with world.follow() as follower:
         await world.until(10)
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=100", "WATCH rv=12746"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100", "WATCH rv=12746"]
         assert follower.store == ["a"]
         assert follower.calls == ["add a"]
         assert not follower.quarantine
@@ -52,5 +52,5 @@ async def test_f18_an_unknown_event_type_is_logged_and_moves_nothing(world: Worl
         assert "SYNC" in record.getMessage()
         assert follower.store == ["a"]
         await world.until(30)
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=100", "WATCH rv=100"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100", "WATCH rv=100"]
         assert follower.calls == ["add a"]

@@ -45,7 +45,7 @@ async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
     world.on_watch([busy], [EV("ADDED", W("b", "51")), busy], SILENT)
     async with world.follow() as follower:
         await world.until(30)
-        assert world.asked() == ["LIST rv=0 limit=500", "WATCH rv=50", "WATCH rv=50", "WATCH rv=51"]
+        assert world.asked() == ["LIST rv= limit=500", "WATCH rv=50", "WATCH rv=50", "WATCH rv=51"]
         first, second, third = world.times("watch")
         assert second - first >= 3
         assert third - second >= 3

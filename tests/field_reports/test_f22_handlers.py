@@ -150,7 +150,7 @@ async def test_f22_ten_thousand_events_with_bad_neighbours(world: World) -> None
                     f"w{i}": 1000 + EVENTS - KEYS + i + 1 for i in range(KEYS)
                 }
             assert all(one.backlog == 0 for one in registrations.values())
-            assert world.asked()[:3] == ["LIST rv=0 limit=500", "WATCH rv=1000", f"WATCH rv={1000 + EVENTS}"]
+            assert world.asked()[:3] == ["LIST rv= limit=500", "WATCH rv=1000", f"WATCH rv={1000 + EVENTS}"]
 
 
 async def test_f22_the_end_of_the_informer_is_no_failure_of_a_handler(world: World) -> None:
