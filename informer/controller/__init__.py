@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
-from informer.controller.context import Condition, Context, RetryError, TerminalError
+from informer.controller.conditions import Condition
+from informer.controller.context import Context
 from informer.controller.controller import Controller
+from informer.controller.failures import RetryError, TerminalError
 from informer.controller.leaderelection import LeaderElector, Leadership, NotLeaderError
 from informer.controller.manager import Manager
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue

@@ -10,16 +10,21 @@ from typing import Any, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
 from informer._aio import TimeSlice
-from informer.cache.handlers import ErrorLog, Registration, is_asynchronous
+from informer.cache.handlers import Registration, is_asynchronous
 from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.controller._metrics import ControllerMetrics
-from informer.controller.context import Applied, Context, RetryError, TerminalError, is_gone
+from informer.controller.context import Context
+from informer.controller.failures import TerminalError, is_expected, is_gone, is_namespace_terminating, is_race
+from informer.controller.history import History, RateLimit
 from informer.controller.leaderelection import NotLeaderError
+from informer.controller.owner_references import set_deferred_owners
 from informer.controller.run import Run, RunTimeoutError, is_terminating
+from informer.controller.run_writer import RunWriter
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writer import Writer
 from informer.errors import (
     ApiError,
+    ErrorLog,
     InformerError,
     NotFollowedError,
     NotFoundError,
@@ -79,7 +84,8 @@ class Controller:
         self._queue: WorkQueue[str] | None = None
         self._closing = False
         self._runs: dict[str, Run] = {}
-        self._applied: dict[str, Applied] = {}  # by the last run of each key
+        self._histories: dict[str, History] = {}
+        self._rate_limit = RateLimit()
         self._deleted: dict[str, list[KubeObject]] = {}  # of which `on_deleted` has not heard
         self._listen(informer, lambda obj: [obj.key], changed, reads_withheld=True)
 
@@ -252,14 +258,22 @@ class Controller:
                     obj = self._find(item.key)
                     self._forget_deleted(item.key)
                     if obj is None:
-                        self._applied.pop(item.key, None)
+                        self._histories.pop(item.key, None)
                         queue.done(item, None)
+                        free.release()
+                    elif seconds := self._rest_seconds(obj):
+                        queue.postpone(item, seconds)
                         free.release()
                     else:
                         tasks.create_task(self._work(queue, item, obj, writer, free), name=f"run for {item.key}")
         finally:
             self._queue = None
             self._metrics.forget(self)
+
+    def _rest_seconds(self, obj: KubeObject | QuarantinedObject) -> float:
+        """Return how long a key must still wait for its next run."""
+        history = self._histories.get(obj.key)
+        return max(self._rate_limit.wait_seconds(obj.key), history.rest_seconds(obj) if history else 0.0)
 
     async def _add_all(self, queue: WorkQueue[str]) -> None:
         lister, time_slice = self.informer.lister, TimeSlice()
@@ -295,11 +309,13 @@ class Controller:
     ) -> None:
         """Everything between taking a key and giving it back. Only the run itself occupies a worker."""
         self._metrics.queued(item.queued_seconds)
-        context = Context(
-            writer, self.informer.resource, obj, failures=item.failures, applied=self._applied.get(item.key)
-        )
+        history = self._histories.pop(item.key, None)
+        if history is None or history.uid != obj.uid:
+            history = History(obj.uid)
+        writes = RunWriter(writer, self.name, self.informer.resource, obj, history)
+        context = Context(writes, failures=item.failures)
         run = self._runs[item.key] = Run(
-            self._call(obj, context), context, timeout=self._timeout, name=f"controller {self.name}"
+            self._call(obj, context, writes), context, timeout=self._timeout, name=f"controller {self.name}"
         )
         if self._closing:
             run.skip_caches()
@@ -315,16 +331,19 @@ class Controller:
             raise
         finally:
             del self._runs[item.key]
-        self._finish(queue, item, run, seconds)
+        self._finish(queue, item, run, writes, seconds)
 
-    async def _call(self, obj: KubeObject | QuarantinedObject, context: Context) -> Requeue | None:
+    async def _call(self, obj: KubeObject | QuarantinedObject, context: Context, writes: RunWriter) -> Requeue | None:
         """Call the author's function that an object needs."""
+        self._rate_limit.start(obj.key)
         finalizers = obj.metadata.finalizers
         if obj.metadata.deletion_timestamp is not None:
             if self._finalize is None or self._finalizer not in finalizers:
                 return None
+            await set_deferred_owners(writes, finalized=False)
             result = await _result(self._finalize(obj, context), self._finalize)
             if result is None or result == Requeue.DONE:
+                await set_deferred_owners(writes, finalized=True)
                 try:
                     await context.set_finalizer(self._finalizer, present=False)
                 except ApiError as error:
@@ -337,11 +356,15 @@ class Controller:
             obj = await context.set_finalizer(self._finalizer, present=True)
         return await _result(self._reconcile(obj, context), self._reconcile)
 
-    def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, seconds: float) -> None:
+    def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
         """Give a key back to the queue, and say how its run went."""
         outcome = run.outcome()
-        if run.context.applied:
-            self._applied[item.key] = run.context.applied
+        history = writes.history
+        if quarrel := history.end_run(writes.object, outcome, self._backoff):
+            text = "controller %s: %s keeps repeating a write, and now waits up to a minute between runs: %s"
+            _log.warning(text, self.name, item.key, quarrel, extra={"controller": self.name, "key": item.key})
+        if not history.is_empty:
+            self._histories[item.key] = history
         deleted = (run.context.read[0], "") in run.changes
         # Also deleted by the run itself: `on_deleted` has not heard of it.
         if deleted or run.is_outdated(failed=isinstance(outcome, Exception)):
@@ -351,28 +374,34 @@ class Controller:
         if run.context.writes:
             self._metrics.unseen(run.seconds - seconds)
         if isinstance(outcome, Exception):
-            self._log_failure(item, outcome, delay, deleted=deleted)
+            self._log_failure(item, outcome, writes, delay, deleted=deleted)
         elif item.failures:
             text = "controller %s: %s succeeded after %d failure%s"
             _log.info(text, self.name, item.key, item.failures, "s" * (item.failures > 1))
 
-    def _log_failure(self, item: WorkItem[str], error: Exception, delay: float | None, *, deleted: bool) -> None:
+    def _log_failure(
+        self, item: WorkItem[str], error: Exception, writes: RunWriter, delay: float | None, *, deleted: bool
+    ) -> None:
         if isinstance(error, NotLeaderError):
             return  # the manager raises it, once for all
         sensitive, first = self.informer.resource.sensitive, item.failures == 0
-        conflict = isinstance(error, ApiError) and error.status == 409
-        expected = isinstance(error, RetryError) or (conflict and first) or (isinstance(error, ApiError) and deleted)
-        explained = isinstance(error, ApiError | RetryError | TerminalError | RunTimeoutError)
+        first_race = is_race(error) and writes.history.races == 1
+        expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
+        explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
+        level = logging.INFO if expected else logging.ERROR
+        if writes.finalizing and is_namespace_terminating(error):
+            level = logging.WARNING  # the namespace waits for a clean-up that cannot succeed
         text = f"{type(error).__name__}: {error}"
         if deleted:
             follows = "it was deleted meanwhile"
         elif isinstance(error, TerminalError):
             follows = "it is not tried again before something changes"
         else:
-            attempt = "with the next start" if delay is None else f"in {delay:.1f} s"
+            rest = writes.history.rest_seconds(writes.object)
+            attempt = "with the next start" if delay is None else f"in {max(delay, rest):.1f} s"
             follows = f"failure {item.failures + 1} in a row; next attempt {attempt}"
         _log.log(
-            logging.INFO if expected else logging.ERROR,
+            level,
             "controller %s: %s failed: %s (%s)",
             self.name,
             item.key,

@@ -11,6 +11,7 @@ from typing import Any
 from eviction.requeue import Requeue
 from informer.cache.handlers import Registration
 from informer.controller.context import Context
+from informer.controller.failures import most_serious
 from informer.controller.writer import Write
 from informer.errors import InformerError
 from informer.objects import KubeObject
@@ -138,7 +139,7 @@ class Run:
             return self.task.result()
         if not isinstance(error, Exception):
             raise error
-        return error
+        return most_serious(error)
 
     def is_outdated(self, *, failed: bool) -> bool:
         """Something has changed that it has not read. After a failure its own writes do not count: they come with the retry."""

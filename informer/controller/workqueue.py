@@ -217,12 +217,7 @@ class WorkQueue(Generic[K]):
             ValueError: The key is not held by this item, most often because it was given back before.
             TypeError: The result is none of these. The key is still held.
         """
-        entry = self._entries.get(item.key)
-        if entry is None or entry.item is not item:
-            raise ValueError(
-                f"{item.key!r} is not held by this item: each one is given back once, to the queue it came from"
-            )
-        now = self._now()
+        entry, now = self._held(item), self._now()
         if isinstance(result, BaseException):
             if entry.retry_at is None:
                 entry.failures += 1
@@ -235,9 +230,30 @@ class WorkQueue(Generic[K]):
                 entry.request(now + max(result.delay, self._backoff.initial), item.priority)
         else:
             raise TypeError(f"the result of {item.key!r} must be a Requeue, an exception or None, not {result!r}")
+        return self._release(entry, now)
+
+    def postpone(self, item: WorkItem[K], seconds: float, /) -> None:
+        """Give a key back without having worked on it. It keeps its failures, and comes again after the delay or an `add`.
+
+        Raises:
+            ValueError: The key is not held by this item, or the delay is not finite.
+        """
+        entry = self._held(item)
+        self.add(item.key, after=seconds, priority=item.priority)
+        self._release(entry, self._now())
+
+    def _held(self, item: WorkItem[K]) -> _Entry[K]:
+        entry = self._entries.get(item.key)
+        if entry is None or entry.item is not item:
+            raise ValueError(
+                f"{item.key!r} is not held by this item: each one is given back once, to the queue it came from"
+            )
+        return entry
+
+    def _release(self, entry: _Entry[K], now: float) -> float | None:
         entry.item = None
         if entry.due is None or self._closed:
-            del self._entries[item.key]
+            del self._entries[entry.key]
             return None
         entry.due = max(entry.due, now)
         self._place(entry, now)

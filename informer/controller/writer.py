@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Mapping, Sequence
+import logging
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from attrs import frozen
+from attrs import Factory, frozen
 
+from informer.cache.reflector_state import is_older
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
 from informer.codec import raw_json
 from informer.controller.events import EventRecorder
+from informer.controller.failures import is_gone, replaced
 from informer.controller.leaderelection import Leadership
+from informer.controller.merge_patch import encode
 from informer.errors import ApiError, InformerError
 from informer.objects import KubeObject
 from informer.resource import Resource
 from informer.shared_informer import SharedInformer
+
+_log = logging.getLogger("informer.controller")
 
 WRITE_SECONDS = 30.0
 """How long one write may take."""
@@ -60,6 +67,7 @@ class KindLookup:
     def __init__(self, api: CallsApi) -> None:
         self._api = api
         self._found: dict[Resource, str] = {}
+        self._resources: dict[tuple[str, str], Resource] = {}
 
     async def __call__(self, resource: Resource) -> str:
         """Return the kind.
@@ -67,16 +75,35 @@ class KindLookup:
         Raises:
             ApiError: The server does not know the resource, or did not answer.
         """
-        kind = resource.kind or self._found.get(resource, "")
-        if not kind:
-            path = resource.path().rpartition("/")[0]
-            found = raw_json.decode_json(await request(self._api, "GET", path, timeout=WRITE_SECONDS))
-            entries = found.get("resources") or [] if isinstance(found, dict) else []
-            kind = next((str(entry["kind"]) for entry in entries if entry.get("name") == resource.plural), "")
+        if not resource.kind and resource not in self._found:
+            served = await self._discover(resource.group, resource.version)
+            kind = next((one.kind for one in served if one.plural == resource.plural), "")
             if not kind:
                 raise ApiError(f"the server has no {resource}", status=404, reason="NotFound")
             self._found[resource] = kind
-        return kind
+        return resource.kind or self._found[resource]
+
+    async def resource(self, api_version: str, kind: str) -> Resource | None:
+        """Return the resource of a kind; None if the server has none."""
+        name = (api_version, kind.lower())  # the garbage collector also knows each kind in lower case
+        if name not in self._resources:
+            group, _, version = api_version.rpartition("/")
+            self._resources |= {(api_version, one.kind.lower()): one for one in await self._discover(group, version)}
+        return self._resources.get(name)
+
+    async def _discover(self, group: str, version: str) -> list[Resource]:
+        path = Resource(group, version, "any").path().rpartition("/")[0]
+        try:
+            found = raw_json.decode_json(await request(self._api, "GET", path, timeout=WRITE_SECONDS))
+        except ApiError as error:
+            if error.status == 404:
+                return []
+            raise
+        return [
+            Resource(group, version, entry["name"], kind=entry["kind"], namespaced=entry.get("namespaced", True))
+            for entry in (found.get("resources") or [] if isinstance(found, dict) else [])
+            if "/" not in entry["name"]
+        ]
 
 
 @frozen(eq=False)
@@ -90,6 +117,8 @@ class Writer:
         informers: Returns every informer of the manager.
         kind_of: Knows the kinds of resources.
         events: Writes Events.
+        blocking_refused: When the server last refused `blockOwnerDeletion`, by the owner's resource, the object's resource, and
+            whether the object existed.
     """
 
     api: CallsApi
@@ -98,51 +127,91 @@ class Writer:
     informers: Callable[[], Sequence[SharedInformer[Any]]]
     kind_of: KindLookup
     events: EventRecorder
+    blocking_refused: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
+    _warned: set[str] = Factory(set)
+
+    def warn_once(self, text: str) -> None:
+        """Log a warning unless it was logged before. The text is kept, so it names kinds and no objects."""
+        if text not in self._warned:
+            self._warned.add(text)
+            _log.warning("manager %s: %s", self.name, text)
+
+    def caches(self, resource: Resource) -> list[SharedInformer[Any]]:
+        """Return the informers of a resource."""
+        return [informer for informer in self.informers() if informer.resource == resource]
 
     def find(self, resource: Resource, key: str) -> KubeObject | None:
-        """An object from the caches; None if none of them has it."""
-        for informer in self.informers():
-            if informer.resource == resource:
-                with suppress(InformerError):  # it does not have it, or cannot read it
-                    found = informer.lister.get(key)
-                    if isinstance(found, KubeObject):
-                        return found
-        return None
+        """Return the newest state of an object in the caches; None if none of them has it."""
+        newest = None
+        for informer in self.caches(resource):
+            with suppress(InformerError):  # it does not have it, or cannot read it
+                found = informer.lister.get(key)
+                if isinstance(found, KubeObject) and (
+                    not newest or is_older(newest.resource_version, found.resource_version)
+                ):
+                    newest = found
+        return newest
+
+    async def read(self, resource: Resource, key: str) -> KubeObject | None:
+        """Ask the server for an object. If its kind has an informer, by a LIST: the account may do that, and perhaps no GET."""
+        get = partial(request, self.api, "GET", timeout=WRITE_SECONDS, sensitive=resource.sensitive)
+        if not self.caches(resource):
+            return await _unless_gone(get(_path(resource, key)))
+        namespace, _, name = key.rpartition("/")
+        selector = "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
+        answer = await get(resource.path(namespace or None), query={"fieldSelector": selector})
+        items = raw_json.decode_json(answer)["items"]
+        return KubeObject.parse(encode(items[0])) if items else None
+
+    async def read_by_patch(self, resource: Resource, key: str) -> KubeObject | None:
+        """Ask the server for an object with no other right than the one to apply it: by the dry run of an empty patch."""
+        return await _unless_gone(self.send("PATCH", resource, key, {}, query={"dryRun": "All"}))
 
     async def send(
         self,
         method: str,
         resource: Resource,
-        path: str,
+        key: str,
         body: Mapping[str, Any] | bytes,
         *,
-        content_type: str = "application/json",
+        subresource: str = "",
+        content_type: str = "application/merge-patch+json",
         query: Mapping[str, str] | None = None,
     ) -> bytes:
-        """Send one write, if this process may still write. It is repeated when an overloaded server asks for that.
+        """Send one write, if this process may still write.
 
         Raises:
             NotLeaderError: The lease is lost, or may be.
             ApiError: The server refused, or did not answer in time.
         """
-        clock = asyncio.get_running_loop().time
-        end = clock() + WRITE_SECONDS
-        while True:
-            self.leadership.check()
-            try:
-                return await request(
-                    self.api,
-                    method,
-                    path,
-                    body=body,
-                    content_type=content_type,
-                    query={"fieldManager": self.name, **(query or {})},
-                    timeout=end - clock(),
-                    sensitive=resource.sensitive,
-                )
-            except ApiError as error:
-                # An overloaded server has done nothing yet. To wait here keeps the worker from sending it the next key's writes.
-                if error.status != 429 or not error.retry_after or clock() + error.retry_after >= end:
-                    raise
-                wait = error.retry_after
-            await asyncio.sleep(wait)
+        self.leadership.check()
+        try:
+            return await request(
+                self.api,
+                method,
+                _path(resource, key) + subresource,
+                body=body,
+                content_type=content_type,
+                query={"fieldManager": self.name, **(query or {})},
+                timeout=WRITE_SECONDS,
+                sensitive=resource.sensitive,
+            )
+        except ApiError as error:
+            # The server takes another uid for an attempt to change that field.
+            if error.status == 422 and any(cause.get("field") == "metadata.uid" for cause in error.causes):
+                raise replaced(f"{resource} {key}") from error
+            raise
+
+
+def _path(resource: Resource, key: str) -> str:
+    namespace, _, name = key.rpartition("/")
+    return resource.path(namespace or None, name)
+
+
+async def _unless_gone(answer: Awaitable[bytes]) -> KubeObject | None:
+    try:
+        return KubeObject.parse(await answer)
+    except ApiError as error:
+        if is_gone(error):
+            return None
+        raise

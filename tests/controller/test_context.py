@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
 from informer.controller import Backoff, Condition, Context, Manager, TerminalError
-from informer.controller.context import holds
+from informer.controller.merge_patch import holds
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website, writes
 

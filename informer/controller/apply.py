@@ -1,0 +1,280 @@
+"""Server-side apply: decide on the known state of an object, and let the server refuse the write if that state is out of date."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from base64 import b64encode
+from collections.abc import Mapping
+from typing import Any
+
+from informer.codec.raw_json import decode_json
+from informer.controller import managed_fields, ownership
+from informer.controller.failures import DeletedError, replaced
+from informer.controller.history import Record
+from informer.controller.merge_patch import encode
+from informer.controller.owner_references import (
+    Reference,
+    identity,
+    own_reference,
+    references_of,
+    require_namespace_of_owner,
+    safe_references,
+)
+from informer.controller.quarrel import Quarrel
+from informer.controller.run_writer import ORPHAN, RunWriter
+from informer.errors import ApiError
+from informer.objects import KubeObject
+from informer.resource import Resource
+
+# The clients would write JSON with escapes that a YAML reader refuses, such as those of an emoji; of another type they take bytes.
+_APPLY = "application/apply-patch+yaml; charset=utf-8"
+_ONLY_CREATE = "1"
+"""A version that no object has. The server ignores the version when an apply creates."""
+_EXACT_ATTEMPTS = 3
+"""After so many conflicts the object is too busy for its version to be matched. Its owners are read instead."""
+_BLOCKING_REFUSALS = ("cannot set blockOwnerDeletion", "cannot set an ownerRef")
+_BLOCKING_RETRY_SECONDS = 600.0
+
+
+class Apply:
+    """One call of `Context.apply` or `Context.get_or_create`.
+
+    Attributes:
+        key: The key of the object.
+        digest: A hash of the call.
+    """
+
+    def __init__(
+        self,
+        run: RunWriter,
+        resource: Resource,
+        body: Mapping[str, Any],
+        *,
+        owned: bool,
+        adopt: bool | None,
+        shared: bool,
+    ) -> None:
+        metadata = dict(body.get("metadata") or {})
+        if not metadata.get("name"):
+            raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
+        self.key = run.key_of(resource, metadata["name"], metadata.get("namespace") or "")
+        if resource.namespaced:
+            metadata["namespace"] = self.key.rpartition("/")[0]
+        self._run, self._resource, self._adopt, self._shared = run, resource, adopt, shared
+        self._body = _without_string_data(resource, {**body, "metadata": metadata})
+        self._is_own_object = (resource, self.key) == (run.resource, run.object.key)
+        # An object that owned itself would wait for itself in a foreground deletion.
+        self._adds_owner = owned and not shared and "ownerReferences" not in metadata and not self._is_own_object
+        if self._adds_owner:
+            require_namespace_of_owner(resource, self.key, run.object.key)
+        self._preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
+        name = run.writer.name
+        self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
+        self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
+        self.digest = hash((encode(self._body), self._adds_owner))
+
+    async def apply(self) -> KubeObject:
+        """Bring the object to the state of the body."""
+        run, wanted = self._run, await self._wanted_owners()
+        known, last = run.find(self._resource, self.key), self._last()
+        if known and self._is_unchanged(known):
+            return known
+        self._uid = self._uid or (known.uid if known else "")
+        is_empty = not wanted and _is_only_a_name(self._body)
+        guarded = bool(wanted) or (self._adopt is False and not is_empty)
+        withdraws = self._shared and is_empty
+        remembered = last.uncached if last and guarded else None
+        if known:
+            must_read = guarded and not (ownership.controller_of(references_of(known)) or managed_fields.entries(known))
+        else:
+            must_read, known = withdraws or self._is_own_object, remembered
+        if must_read or (guarded and self._preconditions):
+            known = await self._read()
+
+        conflicts = 0
+        while True:
+            self._require_same(known)
+            if known is None and withdraws:
+                return KubeObject.parse(encode(self._body))
+            if known and known is not remembered and self._is_unchanged(known):
+                return known
+            adopts = (
+                known
+                and guarded
+                and await ownership.needs_adoption(
+                    run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
+                )
+            )
+            exact = guarded and (known is None or conflicts < _EXACT_ATTEMPTS or run.finalizing)
+            owners = await self._safe_owners(wanted, known, exact=exact)
+            try:
+                found = await self._send(known, owners, exact=exact)
+            except ApiError as error:
+                known = await self._read_after_conflict(error, known)
+                conflicts += 1
+                continue
+            if adopts and self._adopt is None and not (last and last.uid == found.uid):
+                ownership.report_adoption(run, self._resource, self.key)
+            self._remember(known, found, wanted)
+            return found
+
+    async def get_or_create(self) -> KubeObject:
+        """Return the object that is there, or create it."""
+        self._manager, self._preconditions = ownership.creator_name(self._run), {}
+        self.digest = 0  # a generated body differs each time, and is still the same write
+        known, last = self._run.find(self._resource, self.key), self._last()
+        if managed_fields.is_partial(known) if known else last:
+            known = await self._read()
+        if known is None:
+            wanted = await self._wanted_owners()
+            owners = await self._safe_owners(wanted, None, exact=True)
+            try:
+                known = await self._send(None, owners, exact=True)
+                self._remember(None, known, wanted)
+            except ApiError as error:
+                known = await self._read_after_conflict(error, None)
+                assert known is not None
+        await ownership.require_no_earlier_owner(self._run, self._resource, known)
+        return known
+
+    # ------------------------------------------------------------------ before the write
+
+    def _last(self) -> Record | None:
+        return self._run.history.last((self._resource, self.key, self._manager))
+
+    def _is_unchanged(self, known: KubeObject) -> bool:
+        """True when the last apply had this body, and its fields are as it left them."""
+        last = self._last()
+        if last is None or (last.digest, last.uid) != (self.digest, known.uid):
+            return False
+        if last.version == known.resource_version:
+            return True
+        now = managed_fields.fingerprint(known, self._manager, self._body)
+        if now is None or last.fingerprint is None:
+            return False
+        if managed_fields.is_partial(known):  # the fields alone suffice where no other key applies under this name
+            return (self._adds_owner or self._shared) and now[0] == last.fingerprint[0]
+        return now == last.fingerprint
+
+    def _require_same(self, known: KubeObject | None) -> None:
+        if known and self._uid and known.uid != self._uid:
+            raise replaced(f"{self._resource} {self.key}")
+        if known is None and self._is_own_object:
+            raise DeletedError(f"{self._resource} {self.key} not found", status=404, reason="NotFound")
+
+    async def _wanted_owners(self) -> list[Reference]:
+        if self._adds_owner:
+            return [await own_reference(self._run)]
+        return [one for one in references_of(self._body) if identity(one)]
+
+    async def _safe_owners(self, wanted: list[Reference], known: KubeObject | None, *, exact: bool) -> list[Reference]:
+        present, last = references_of(known), self._last()
+        others = {one["uid"] for one in present} - {one["uid"] for one in wanted}
+        # An owner that this apply removes may be the only one that keeps the object alive.
+        removes = known and any(uid in str(managed_fields.applied(known).get(self._manager)) for uid in others)
+        had = {*last.owners} if last and known and last.uid == known.uid else set()
+        return await safe_references(
+            self._run,
+            self._resource,
+            self.key,
+            wanted,
+            exists=known is not None,
+            present=present if exact and not removes else (),
+            set_before=had - {one["uid"] for one in present},
+        )
+
+    # ------------------------------------------------------------------ requests
+
+    async def _read(self) -> KubeObject | None:
+        return await self._run.writer.read_by_patch(self._resource, self.key)
+
+    async def _read_after_conflict(self, error: ApiError, known: KubeObject | None) -> KubeObject | None:
+        """Return the present state if the write failed because `known` is out of date; else raise the error."""
+        if error.status != 409 or error.retry_after or "resourceVersion" in self._preconditions:
+            raise error
+        found = await self._read()
+        if (found and found.resource_version) == (known and known.resource_version):
+            raise error
+        return found
+
+    async def _send(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
+        """Apply with `blockOwnerDeletion`, unless the server refuses that to this account, as OpenShift may."""
+        if not (self._adds_owner and owners):
+            return await self._request(known, owners, exact=exact)
+        run, now = self._run, asyncio.get_running_loop().time()
+        blocking: Reference = {**owners[0], "blockOwnerDeletion": True}
+        case = (run.resource, self._resource, known is not None)
+        refused = now - run.writer.blocking_refused.get(case, -math.inf) < _BLOCKING_RETRY_SECONDS
+        if refused and blocking not in references_of(known):
+            return await self._request(known, owners, exact=exact)
+        try:
+            return await self._request(known, [blocking], exact=exact)
+        except ApiError as error:
+            if error.status != 403 or not any(text in error.message for text in _BLOCKING_REFUSALS):
+                raise
+        found = await self._request(known, await self._safe_owners(owners, known, exact=exact), exact=exact)
+        run.writer.blocking_refused[case] = now
+        run.writer.warn_once(
+            f"the server refuses blockOwnerDeletion, so a foreground deletion of {run.resource} may not wait for what they own."
+            f" To fix it, allow `update` on {run.resource.plural}/finalizers, and `delete` on owned objects that exist already"
+        )
+        return found
+
+    async def _request(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
+        resource, metadata = self._resource, dict(self._body["metadata"])
+        if owners:
+            metadata["ownerReferences"] = owners
+        elif metadata.get("ownerReferences"):
+            del metadata["ownerReferences"]
+        if known:
+            metadata["uid"] = known.uid
+        if exact:
+            metadata["resourceVersion"] = known.resource_version if known else _ONLY_CREATE
+        head = {"apiVersion": resource.api_version, "kind": await self._run.writer.kind_of(resource)}
+        body = encode({**head, **self._body, "metadata": metadata | self._preconditions})
+        # `FakeApiServer.role` tells by a creation without force that the operator adopts nothing.
+        force = known is not None or self._adopt is not False
+        query = {"fieldManager": self._manager, "force": str(force).lower()}
+        return await self._run.patch(resource, self.key, body, content_type=_APPLY, query=query)
+
+    # ------------------------------------------------------------------ after the write
+
+    def _remember(self, before: KubeObject | None, after: KubeObject, wanted: list[Reference]) -> None:
+        run, resource, history = self._run, self._resource, self._run.history
+        cached = any(informer.selects(after) for informer in run.writer.caches(resource))
+        record = Record(
+            self.digest,
+            after.uid,
+            after.resource_version,
+            managed_fields.fingerprint(after, self._manager, self._body),
+            tuple(one["uid"] for one in wanted),
+            None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
+        )
+        repeated = history.add((resource, self.key, self._manager), record)
+        if repeated and repeated.uid != after.uid:
+            history.quarrels.append(Quarrel.deleted_again(resource, self.key))
+        elif repeated and before:
+            body = {**self._body, "metadata": {**self._body["metadata"], "ownerReferences": wanted}}
+            history.quarrels += Quarrel.find(resource, body, before, after, "" if self._shared else self._manager)
+        created_unowned = before is None and self._run.object.uid in record.owners and not references_of(after)
+        in_scope = resource.namespaced or not run.object.namespace
+        if created_unowned and in_scope and run.finalizing and ORPHAN not in run.object.metadata.finalizers:
+            history.deferred_owners[resource, self.key, after.uid] = [
+                one for one in wanted if one["uid"] == run.object.uid
+            ]
+
+
+def _is_only_a_name(body: Mapping[str, Any]) -> bool:
+    return body.keys() <= {"apiVersion", "kind", "metadata"} and body["metadata"].keys() <= {"name", "namespace"}
+
+
+def _without_string_data(resource: Resource, body: dict[str, Any]) -> dict[str, Any]:
+    """Move the `stringData` of a Secret into `data`. The server does too, but then notes no manager for those keys."""
+    if (resource.group, resource.plural) != ("", "secrets"):
+        return body
+    for name, text in decode_json(encode(body.pop("stringData", None) or {})).items():  # a UUID is text in JSON
+        if not isinstance(text, str | None):
+            raise TypeError(f"stringData[{name!r}] of a Secret must be a string, not {type(text).__name__}")
+        body["data"] = {**(body.get("data") or {}), name: b64encode((text or "").encode()).decode()}
+    return body

@@ -1,0 +1,65 @@
+"""The exceptions of a run, and how serious each one is."""
+
+from __future__ import annotations
+
+from informer.errors import ApiError
+
+_NO_RESOURCE = ("could not find the requested resource", "404 page not found")
+
+
+class TerminalError(Exception):
+    """Raised by a reconcile function that no retry can help: it is logged once, and runs again when something changes."""
+
+
+class RetryError(Exception):
+    """Raised by a reconcile function for an expected failure, such as half of the work done: it is retried with backoff, and
+    logged in one line without a traceback.
+    """
+
+
+class DeletedError(ApiError):
+    """The run's object is gone or being deleted, or the object of a write was deleted and created again."""
+
+
+def replaced(what: str) -> DeletedError:
+    """Return the conflict for an object whose name now belongs to another one."""
+    return DeletedError(f"{what} was deleted and created again", status=409, reason="Conflict")
+
+
+def is_gone(error: ApiError) -> bool:
+    """True when there is no such object. A server that has no such resource, or not yet after its start, says nothing about that."""
+    return error.status == 404 and not error.message.endswith(_NO_RESOURCE)
+
+
+def is_namespace_terminating(error: Exception) -> bool:
+    """True when the server refused to create an object because its namespace is being deleted."""
+    return isinstance(error, ApiError) and any(cause.get("reason") == "NamespaceTerminating" for cause in error.causes)
+
+
+def is_expected(error: Exception) -> bool:
+    """True for a failure that a healthy cluster can cause any number of times."""
+    return isinstance(error, RetryError | DeletedError) or is_namespace_terminating(error)
+
+
+def is_race(outcome: object) -> bool:
+    """True when another writer changed or deleted an object first. That is normal once, and suspect twice in a row."""
+    if isinstance(outcome, ApiError):
+        return outcome.status == 409 or (is_gone(outcome) and outcome.message.endswith("not found"))
+    return getattr(outcome, "status", None) == 409  # the ApiException of either client
+
+
+def most_serious(error: Exception) -> Exception:
+    """Return the part of an exception group that decides how the run ends, or any other exception as it is."""
+    if isinstance(error, ExceptionGroup):
+        return max(map(most_serious, error.exceptions), key=_severity)
+    return error
+
+
+def _severity(error: Exception) -> int:
+    if isinstance(error, TerminalError):
+        return 0
+    if isinstance(error, RetryError):
+        return 1
+    if is_expected(error) or is_race(error):
+        return 2
+    return 3 if isinstance(error, ApiError) else 4
