@@ -39,7 +39,8 @@ def program(name: str, function: str) -> dict[str, Any]:
     (text,) = [text for text in blocks(name) if defined(text) == function]
     module = ModuleType("program_of_a_page")
     sys.modules[module.__name__] = module  # pydantic looks up the names of annotations there
-    exec(compile(text, f"{name}.md: {function}", "exec", dont_inherit=True), module.__dict__)
+    # The brackets say that it is no file: else Python 3.15 warns, at each traceback, that the module has no loader.
+    exec(compile(text, f"<{name}.md: {function}>", "exec", dont_inherit=True), module.__dict__)
     return module.__dict__
 
 
