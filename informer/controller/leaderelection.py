@@ -17,7 +17,6 @@ They meet at a Lease of the API server. Its record is that of client-go, so a pr
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import math
 import os
@@ -25,24 +24,18 @@ import secrets
 import socket
 import threading
 import time
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Protocol, TypeAlias
+from typing import Protocol
 
 from informer.client import api_client
 from informer.client.lister_watcher import CallsApi
-from informer.client.single_request import request
+from informer.controller.lease import Lease
+from informer.controller.names import require_lease_name
 from informer.errors import ApiError, InformerError
-from informer.resource import Resource, require_namespace
+from informer.resource import require_namespace
 
-Record: TypeAlias = Mapping[str, Any]
-"""The `spec` of a Lease: who holds it, since when, and for how long after each renewal."""
-
-_LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
-_RELEASE_AGAIN_SECONDS = 0.5
 _NAMESPACE_FILE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 _log = logging.getLogger("informer.leaderelection")
@@ -84,12 +77,12 @@ class LeaderElector:
         namespace: Of the Lease; by default the pod's own, or `default` outside of a cluster.
         identity: Of this process in the Lease; by default the host name and a random part.
         lease_duration: In whole seconds.
-        renew_deadline: In seconds; shorter than `lease_duration`.
+        renew_deadline: In seconds from the last renewal; shorter than `lease_duration`.
         retry_period: Seconds from one renewal, or attempt of a standby, to the next.
         on_fatal: Called from a thread, with the reason, in place of ending the process.
 
     Raises:
-        ValueError: The durations do not fit together, or a name is empty.
+        ValueError: The durations do not fit together, no Lease can have this name, or the identity is empty.
         TypeError: The client is one that blocks.
     """
 
@@ -106,8 +99,7 @@ class LeaderElector:
         on_fatal: Callable[[str], object] = lambda _reason: os._exit(1),
     ) -> None:
         require_namespace(namespace)
-        if not name.strip():
-            raise ValueError("the Lease needs a name, such as that of the operator")
+        require_lease_name(name)
         if identity is not None and not identity.strip():
             raise ValueError("an empty identity means that nobody holds the lease; leave it out to get one")
         if not (0 < retry_period * 1.2 < renew_deadline < lease_duration < math.inf):
@@ -137,7 +129,7 @@ class LeaderElector:
             NotLeaderError: The lease was lost and the body cancelled. The process should end then: what the body has started in
                 threads may still be at work.
         """
-        lease = _Lease(
+        lease = Lease(
             self._api, self._namespace, self._name, self.identity, self._lease_duration, self._renew_deadline / 2
         )
         try:
@@ -147,7 +139,7 @@ class LeaderElector:
         finally:
             await lease.close()
 
-    async def _acquire(self, lease: _Lease) -> float:
+    async def _acquire(self, lease: Lease) -> float:
         """Wait for the lease; returns when the request was sent that got it."""
         clock = asyncio.get_running_loop().time
         reported = ""
@@ -169,10 +161,10 @@ class LeaderElector:
             await asyncio.sleep(started + self._retry_period - clock())
 
     @asynccontextmanager
-    async def _hold(self, lease: _Lease, sent_at: float) -> AsyncIterator[Leadership]:
+    async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:
         """Renew the lease while the body runs, and cancel the body when it is lost."""
         leadership = _Leadership(f"the lease {lease}", self._renew_deadline, self._lease_duration, self._on_fatal)
-        renewals = asyncio.create_task(self._renew(lease, leadership, sent_at), name=f"renew the lease {lease}")
+        renewals = asyncio.create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
             async with leadership.timeout:
                 leadership.renewed(sent_at)
@@ -192,22 +184,44 @@ class LeaderElector:
         if leadership.lost:  # the body has swallowed its cancellation
             raise NotLeaderError(leadership.reason)
 
-    async def _renew(self, lease: _Lease, leadership: _Leadership, started: float) -> None:
-        """Whatever goes wrong is tried again; the deadline ends it."""
-        clock = asyncio.get_running_loop().time
-        while True:
-            await asyncio.sleep(started + self._retry_period - clock())
-            started = clock()
+    async def _keep_renewing(self, lease: Lease, leadership: _Leadership, sent_at: float | None) -> None:
+        """Renew until another process has the lease, or until this is cancelled."""
+        while sent_at is not None:
+            await asyncio.sleep(sent_at + self._retry_period - asyncio.get_running_loop().time())
+            sent_at = await self._renew(lease, leadership)
+            if sent_at is not None:
+                leadership.renewed(sent_at)
+        leadership.lose(f"{lease.holder!r} holds it")
+
+    async def _renew(self, lease: Lease, leadership: _Leadership) -> float | None:
+        """Try `lease.acquire()` until one attempt has a result, more often as the deadline comes closer.
+
+        Attempts overlap. Waiting for one would use up the deadline on a dead connection, and cutting it short would fail on a slow
+        server. The resource version lets only one of them write.
+        """
+        result: asyncio.Future[float | None] = asyncio.get_running_loop().create_future()
+
+        async def attempt() -> None:
             try:
                 sent_at = await lease.acquire()
-            except Exception as error:  # noqa: BLE001 - see above
-                _log.warning("%s could not renew the lease %s, and tries again: %s", self.identity, lease, error)
-                leadership.last_error = str(error)
+            except Exception as error:  # noqa: BLE001 - only the deadline ends the attempts
+                if str(error) != leadership.last_error and not result.done():
+                    _log.warning("%s could not renew the lease %s, and tries again: %s", self.identity, lease, error)
+                    leadership.last_error = str(error)
             else:
-                if sent_at is None:
-                    return leadership.lose(f"{lease.holder!r} holds it")
-                leadership.renewed(sent_at)
-                leadership.last_error = ""
+                if not result.done():
+                    result.set_result(sent_at)
+
+        async with asyncio.TaskGroup() as group:
+            attempts = []
+            while not result.done():
+                if leadership.seconds_left > 0:
+                    attempts.append(group.create_task(attempt(), name=f"request for the lease {lease}"))
+                delay = min(self._retry_period, max(leadership.seconds_left / 2, self._retry_period / 16))
+                await asyncio.wait([result], timeout=delay)
+            for task in attempts:
+                task.cancel()
+        return result.result()
 
 
 class _Leadership:
@@ -246,9 +260,14 @@ class _Leadership:
         error = f" ({self.last_error})" if self.last_error else ""
         return f"{self._lease} was lost: " + (self._taken or f"not renewed for {self._renew_deadline:g} s{error}")
 
+    @property
+    def seconds_left(self) -> float:
+        """The time until the renew deadline."""
+        return self._valid_until - self._clock()
+
     def check(self) -> None:
         """See `Leadership`."""
-        if self._clock() >= self._valid_until:
+        if self.seconds_left <= 0:
             raise NotLeaderError(self.reason)
 
     def keep_lease(self) -> None:
@@ -258,6 +277,7 @@ class _Leadership:
     def renewed(self, sent_at: float) -> None:
         """Go on: the API server has the renewal that was sent at this time."""
         if not self.lost:
+            self.last_error = ""
             self._end_at(sent_at + self._renew_deadline)
 
     def lose(self, taken: str) -> None:
@@ -315,162 +335,6 @@ class Watchdog:
             if self._end is None:
                 return
         self._function()
-
-
-class _Lease:
-    """The Lease as this process has read and written it."""
-
-    def __init__(
-        self, api: CallsApi, namespace: str, name: str, identity: str, duration: int, request_timeout: float
-    ) -> None:
-        self._api = api
-        self._own_api: Any = None
-        self._namespace, self._name = namespace, name
-        self._identity, self._duration = identity, duration
-        self._request_timeout = request_timeout
-        self._current: Mapping[str, Any] | None = None
-        """The whole object as the server has it, empty if there is none; None if that is not known."""
-        self._written: deque[Record] = deque(maxlen=10)
-        """The last records of this process. Several, since one that was not answered may have arrived, or may still do so."""
-        self._seen: tuple[Record, float] = ({}, 0.0)
-        """The record of another process, and when it was seen first."""
-
-    def __str__(self) -> str:
-        return f"{self._namespace}/{self._name}"
-
-    @property
-    def holder(self) -> str:
-        """The other process that had it last."""
-        return str(self._seen[0].get("holderIdentity", ""))
-
-    async def acquire(self) -> float | None:
-        """Get it or renew it. Returns when that was sent, by the loop's clock; None while another process holds it.
-
-        Raises:
-            ApiError: Not known whether it is ours.
-        """
-        clock = asyncio.get_running_loop().time
-        if self._current is None:
-            current = await self._read()
-            record = current.get("spec") or {}
-            if record.get("holderIdentity") and record not in self._written:
-                if record != self._seen[0]:
-                    self._seen = (record, clock())  # not earlier: the answer may have been slow
-                if clock() < self._seen[1] + (record.get("leaseDurationSeconds") or 0):
-                    return None
-            self._current = current
-        before = self._current.get("spec") or {}
-        now = _now()
-        ours = before in self._written
-        record = {
-            "holderIdentity": self._identity,
-            "leaseDurationSeconds": self._duration,
-            "acquireTime": before["acquireTime"] if ours else now,
-            "renewTime": now,
-            "leaseTransitions": (before.get("leaseTransitions") or 0) + (0 if ours or not self._current else 1),
-        }
-        sent_at = clock()
-        await self._write(record)
-        return sent_at
-
-    def abandon(self) -> None:
-        """Leave it as it is, until it runs out."""
-        self._written.clear()
-
-    async def close(self) -> None:
-        """Release it if it is ours, so that a standby need not wait."""
-        clock, reason = asyncio.get_running_loop().time, "no answer"
-        end = clock() + self._request_timeout
-        try:
-            async with asyncio.timeout_at(end):
-                while self._written:
-                    try:
-                        if await self._release():
-                            break
-                    except ApiError as error:
-                        # Also at the end, since a client whose own timeout fires then hides the cancellation.
-                        if clock() >= end or (400 <= error.status < 500 and error.status != 429):
-                            raise
-                        reason = str(error)  # of a server that restarts or has too much to do
-                        await asyncio.sleep(error.retry_after or _RELEASE_AGAIN_SECONDS)
-        except (ApiError, TimeoutError) as error:
-            text = "the lease %s was not released, and runs out in %d s: %s"
-            _log.warning(text, self, self._duration, str(error) or reason)
-        finally:
-            await self._disconnect()
-
-    async def _release(self) -> bool:
-        """False if it has changed meanwhile: a renewal that was cancelled may still arrive."""
-        if self._current is None:
-            self._current = await self._read()
-        record = self._current.get("spec") or {}
-        if record in self._written:
-            now = _now()
-            released = {"holderIdentity": "", "leaseDurationSeconds": 1, "acquireTime": now, "renewTime": now}
-            try:
-                await self._write({**record, **released})
-            except ApiError as error:
-                if error.status == 409:
-                    return False
-                raise
-        return True
-
-    async def _read(self) -> Mapping[str, Any]:
-        try:
-            return await self._request("GET", self._name)
-        except ApiError as error:
-            if error.status == 404:
-                return {}
-            raise
-
-    async def _write(self, record: Record) -> None:
-        lease, self._current = self._current, None
-        assert lease is not None
-        self._written.append(record)
-        body = {
-            "apiVersion": "coordination.k8s.io/v1",
-            "kind": "Lease",
-            "metadata": lease["metadata"] if lease else {"name": self._name, "namespace": self._namespace},
-            "spec": record,
-        }
-        answer = await (self._request("PUT", self._name, body) if lease else self._request("POST", None, body))
-        self._written.append(answer.get("spec") or {})
-        self._current = answer
-
-    async def _request(self, method: str, name: str | None, body: Any = None) -> Mapping[str, Any]:
-        what = f"{method} lease {self}"
-        if self._own_api is None:
-            self._own_api = api_client.with_own_connections(self._api)
-        try:
-            text = await request(
-                self._own_api, method, _LEASES.path(self._namespace, name), body=body, timeout=self._request_timeout
-            )
-        except ApiError as error:
-            if error.status not in {404, 409}:
-                # Certificates expire: the next request takes the caller's settings of that time.
-                await self._disconnect()
-            raise
-        return _decode(what, text)
-
-    async def _disconnect(self) -> None:
-        own, self._own_api = self._own_api, None
-        if own is not None and own is not self._api:
-            await own.rest_client.close()
-
-
-def _now() -> str:
-    """As Go writes a MicroTime."""
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-
-
-def _decode(what: str, text: bytes) -> Mapping[str, Any]:
-    try:
-        lease = json.loads(text)
-    except ValueError:
-        lease = None
-    if not isinstance(lease, dict) or lease.get("kind") != "Lease":
-        raise ApiError(f"{what}: the answer is not a Lease", reason="UnreadableAnswer")
-    return lease
 
 
 def _own_namespace() -> str:

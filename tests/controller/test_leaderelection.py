@@ -225,6 +225,60 @@ async def slow_answer(exchange: faults.Exchange, proceed: faults.Proceed) -> Non
     await proceed()
 
 
+@pytest.mark.parametrize("kind", ["held", "dropped", "answers lost", "refused"])
+async def test_stalls(server: FakeApiServer, kind: str) -> None:
+    """When the server stalls at any moment, and is back just before the renew deadline or sooner, the leader should stay."""
+
+    async def stall(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
+        fault = {
+            "held": faults.Delay(end - now()),
+            "dropped": faults.NoAnswer(),
+            "answers lost": faults.Cut(after_bytes=0, then=End.STALL),
+            "refused": TROUBLES["503"],
+        }[kind]
+        await fault(exchange, proceed)
+
+    end = 0.0
+    server.faults.add(match(resource=LEASES, when=lambda _request: now() < end), stall, times=None)
+    async with server.api_client() as api, LeaderElector(api, "operator").lead() as leadership:
+        for since_renewal, seconds in [(0.1, 5.5), (1.9, 5.5), (1.0, 7.0), (1.99, 7.8), (1.0, 8.8), (0.01, 9.8)]:
+            await asyncio.sleep(server.requests[-1].time + 2 + since_renewal - now())
+            end = now() + seconds
+            await asyncio.sleep(seconds + 5)
+            leadership.check()
+    assert (lease(server)["holderIdentity"], lease(server)["leaseTransitions"]) == ("", 0)
+
+
+@pytest.mark.parametrize("fault", [faults.Delay(2.5), faults.Delay(4.5), slow_answer], ids=["2.5", "4.5", "answer"])
+async def test_a_slow_server(server: FakeApiServer, api: Any, fault: faults.Fault) -> None:
+    """When every request takes longer than `retry_period`, overlapping attempts should not get in each other's way."""
+    async with LeaderElector(api, "operator").lead() as leadership:
+        rule = server.faults.add(match(resource=LEASES), fault, times=None)
+        await asyncio.sleep(40)
+        leadership.check()
+        server.faults.remove(rule)
+    await server.wait_until(lambda: server.open_connections == 0, timeout=10)
+
+
+async def test_many_refused_writes(server: FakeApiServer) -> None:
+    """When reads work and a hundred writes in a row fail before the deadline, the leader should still know its own record."""
+    async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
+        rule = server.faults.add(match("update", LEASES), TROUBLES["503"], times=110)
+        await asyncio.sleep(6)
+        leadership.check()
+        assert rule.left == 0
+
+
+async def test_few_attempts(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When every renewal is refused, there should be at most ten attempts, and one log line for each kind of request."""
+    with pytest.raises(NotLeaderError):
+        async with server.api_client() as api, LeaderElector(api, "operator").lead():
+            rule = server.faults.add(match(resource=LEASES), TROUBLES["429"], times=None)
+            await asyncio.sleep(60)
+    assert rule.hits <= 10
+    assert caplog.text.count("could not renew") == 2
+
+
 async def test_a_slow_renewal(server: FakeApiServer, api: Any) -> None:
     """When the answer of the last renewal was slow, the deadline should count from when the request was sent."""
     async with candidates(api) as [leader]:
@@ -518,6 +572,7 @@ async def test_standbys_say_why_once(server: FakeApiServer, api: Any, caplog: py
         ({"identity": " "}, "empty identity"),
         ({"namespace": "a/b"}, "namespace"),
         ({"name": ""}, "needs a name"),
+        ({"name": "Website_Operator"}, "try 'website-operator'"),
     ],
 )
 async def test_impossible_settings(server: FakeApiServer, wrong: dict[str, Any], message: str) -> None:

@@ -1,0 +1,31 @@
+"""The API server's rules for an operator's name. Checked at the start, since the server would refuse every request later."""
+
+from __future__ import annotations
+
+import re
+
+_LABEL = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
+_SUBDOMAIN = re.compile(rf"{_LABEL}(\.{_LABEL})*")
+
+
+def require_lease_name(name: str) -> None:
+    """Raise ValueError unless a Lease can have this name."""
+    if len(name) > 253 or not _SUBDOMAIN.fullmatch(name):
+        raise ValueError(
+            "a Lease needs a name of at most 253 lower-case letters, digits, '-' and '.', with a letter or digit at both ends and"
+            f" around each '.', not {name!r}; try {_suggest(name)!r}"
+        )
+
+
+def require_field_manager(name: str) -> None:
+    """Raise ValueError unless a field manager can have this name."""
+    if not name.isprintable() or len(name.encode()) > 128:
+        raise ValueError(
+            "the operator's name is the field manager of its writes, so it must be at most 128 bytes of printable characters,"
+            f" not {name!r}; try {_suggest(name)!r}"
+        )
+
+
+def _suggest(name: str) -> str:
+    """Return a similar name that satisfies both rules."""
+    return re.sub("[^a-z0-9]+", "-", name.lower())[:63].strip("-") or "my-operator"
