@@ -11,6 +11,8 @@ from informer.cache.handlers import Registration
 from informer.cache.lister import Index, Lister
 from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.checks.field_checks import Check, FieldCheck
+from informer.client.config_error import ConfigError
+from informer.client.connection import connect
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.shard import Shard
 from informer.degraded.lister_watcher import DegradedListerWatcher
@@ -58,6 +60,7 @@ __all__ = [
     "CallsApi",
     "Change",
     "Check",
+    "ConfigError",
     "DegradedListerWatcher",
     "Deleted",
     "Event",
@@ -101,6 +104,7 @@ __all__ = [
     "WatchOptions",
     "Withheld",
     "checks",
+    "connect",
     "liveness",
     "readiness",
     "scan",

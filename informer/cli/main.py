@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 from informer.cli.errors import CommandError, one_line
 from informer.cli.parser import parse
+from informer.client.config_error import ConfigError
 
 OK, BAD, CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 0, 1, 2, 141, 130
 
@@ -41,7 +42,7 @@ async def execute(options: argparse.Namespace) -> int:
     """Run the command on the running loop; returns the exit code. What users and servers can do ends as a line on stderr."""
     try:
         return await _run(options)
-    except CommandError as error:
+    except (CommandError, ConfigError) as error:
         return _fail(str(error))
 
 

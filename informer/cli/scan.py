@@ -42,9 +42,8 @@ async def _scan(options: argparse.Namespace, target: Target) -> int:
         for line in render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by):
             print(line)
     else:
-        connection = target.connection
         found = render.as_dict(
-            report, target.resource, target.namespace, context=connection.context, server=connection.server
+            report, target.resource, target.namespace, context=target.api.context, server=target.api.configuration.host
         )
         print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
     if not (report.checked or report.unidentifiable):

@@ -6,7 +6,7 @@ import argparse
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from attrs import frozen
@@ -14,13 +14,16 @@ from attrs import frozen
 from informer.checks.crd_schema import SchemaCheck
 from informer.checks.field_checks import Check
 from informer.cli import checks
-from informer.cli.connect import Connection, connect
 from informer.cli.discovery import document
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.resource_names import resolve
+from informer.client.connection import connect
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.errors import ApiError
 from informer.resource import Resource, require_namespace
+
+if TYPE_CHECKING:
+    from informer.client.connected_client import ConnectedClient
 
 
 @frozen
@@ -28,7 +31,8 @@ class Target:
     """The resource that `scan` and `watch` look at, and how.
 
     Attributes:
-        connection: to the cluster.
+        api: the client.
+        cluster: its server and context, for messages.
         resource: what to look at.
         namespace: where; None for all of them.
         named: the namespace was named on the command line, and does not come from the context.
@@ -38,7 +42,8 @@ class Target:
         checks: all checks.
     """
 
-    connection: Connection
+    api: ConnectedClient
+    cluster: str
     resource: Resource
     namespace: str | None
     named: bool
@@ -54,7 +59,7 @@ class Target:
 
     def announce(self) -> None:
         """Say on stderr whose answer it is: "none of them bad" in another cluster is no answer."""
-        print(f"looking at {self.where} of {self.connection.cluster}", file=sys.stderr, flush=True)
+        print(f"looking at {self.where} of {self.cluster}", file=sys.stderr, flush=True)
 
     async def explain_nothing(self) -> None:
         """Say on stderr why there may be no object, since a misspelt namespace is empty, too.
@@ -63,7 +68,7 @@ class Target:
         """
         if self.namespace is None:
             return
-        exists = await _exists(self.connection, self.namespace)
+        exists = await _exists(self.api, self.namespace)
         note = f"{self.where} has none; is the namespace spelled right?"
         if exists is False:
             hint = (
@@ -71,7 +76,7 @@ class Target:
                 if self.named
                 else "it is the context's; name another with -n, or -A for all of them"
             )
-            note = f"{self.connection.cluster} has no {self.where}; {hint}"
+            note = f"{self.cluster} has no {self.where}; {hint}"
         elif not self.named:
             note = f"{self.where} has none, and no namespace was named; -A looks into all of them"
         elif exists:
@@ -84,34 +89,36 @@ async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterato
     """Connect, and ask the cluster what the options mean.
 
     Raises:
+        ConfigError: there is no cluster to connect to.
         CommandError: there is no such thing, or the server refuses; also while the context is open.
     """
-    async with connect(options.kubeconfig, options.context) as connection:
+    async with connect(options.kubeconfig, options.context) as api:
+        user = f"context {api.context}" if api.context else "the account of this pod"
+        cluster = one_line(f"{api.configuration.host} ({user})")
         try:
-            resource = await resolve(connection.api, options.resource, verb=verb, server=connection.cluster)
+            resource = await resolve(api, options.resource, verb=verb, server=cluster)
             crd: Mapping[str, Any] = {}
             if options.crd_file:
                 crd = checks.read_crd(options.crd_file)
             elif options.crd_schema or options.print_rules:
-                crd = await checks.fetch_crd(connection.api, resource, connection.cluster)
+                crd = await checks.fetch_crd(api, resource, cluster)
             by_schema = checks.by_schema(crd, resource) if options.crd_file or options.crd_schema else None
-            namespace = _namespace(options, connection, resource)
+            namespace = _namespace(options, api, resource)
             source = ApiListerWatcher(
-                connection.api,
+                api,
                 resource,
                 namespace=namespace,
                 label_selector=options.selector,
                 field_selector=options.field_selector,
-                on_unauthorized=connection.refresh,
             )
             wanted = [one.check for one in options.check] + ([by_schema] if by_schema else [])
             named = bool(options.namespace)
-            yield Target(connection, resource, namespace, named, source, crd, by_schema, wanted)
+            yield Target(api, cluster, resource, namespace, named, source, crd, by_schema, wanted)
         except ApiError as error:
-            raise CommandError(explain(error, connection.cluster)) from None
+            raise CommandError(explain(error, cluster)) from None
 
 
-def _namespace(options: argparse.Namespace, connection: Connection, resource: Resource) -> str | None:
+def _namespace(options: argparse.Namespace, api: ConnectedClient, resource: Resource) -> str | None:
     """The namespace to look into; None for all. As kubectl: the context's, unless one is named, or all are.
 
     Raises:
@@ -122,16 +129,16 @@ def _namespace(options: argparse.Namespace, connection: Connection, resource: Re
     if options.namespace:
         return str(options.namespace)
     try:
-        require_namespace(connection.namespace)
+        require_namespace(api.namespace)
     except ValueError:
-        impossible = f"the context's namespace is {one_line(connection.namespace)!r}, which no namespace can be called"
+        impossible = f"the context's namespace is {one_line(api.namespace)!r}, which no namespace can be called"
         raise CommandError(f"{impossible}; name one with -n, or -A for all of them") from None
-    return connection.namespace
+    return api.namespace
 
 
-async def _exists(connection: Connection, namespace: str) -> bool | None:
+async def _exists(api: ConnectedClient, namespace: str) -> bool | None:
     try:
-        await document(connection.api, f"/api/v1/namespaces/{quote(namespace, safe='')}")
+        await document(api, f"/api/v1/namespaces/{quote(namespace, safe='')}")
     except ApiError as error:
         # A server without namespaces answers 404 to every path; only one that has them names the one it misses.
         return False if error.status == 404 and f'namespaces "{namespace}"' in error.message else None

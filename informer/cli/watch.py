@@ -82,7 +82,7 @@ async def _until_synced(informer: SharedInformer[KubeObject], target: Target) ->
         await informer.wait_for_sync()
     except SyncError as error:
         cause = error.__cause__
-        message = explain(cause, target.connection.cluster) if isinstance(cause, ApiError) else one_line(error)
+        message = explain(cause, target.cluster) if isinstance(cause, ApiError) else one_line(error)
         raise CommandError(message) from None
 
 

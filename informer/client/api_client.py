@@ -41,10 +41,16 @@ def find_api_client(client: Any) -> Any:
         raise TypeError(f"an ApiClient of kubernetes_asyncio is needed, or an API object such as CoreV1Api, not {what}")
     if getattr(getattr(candidate, "configuration", None), "host", None) == "":
         raise ValueError(
-            "the ApiClient has no server: load a configuration first, such as `await kubernetes_asyncio.config.load_config()`,"
-            " and make the ApiClient after that"
+            "the ApiClient has no server: load a configuration first and make the ApiClient after that,"
+            " or use `async with informer.connect() as api`"
         )
     return candidate
+
+
+def connected_session(api: Any) -> Any:
+    """Return the session of a client from `informer.connect`; None for any other client."""
+    session = getattr(getattr(api, "rest_client", None), "pool_manager", None)
+    return session if hasattr(type(session), "with_own_connections") else None
 
 
 def with_own_connections(api: Any) -> Any:
@@ -55,7 +61,11 @@ def with_own_connections(api: Any) -> Any:
     if "rest_client" not in getattr(api, "__dict__", {}):
         return api
     twin = copy.copy(api)
-    twin.rest_client = type(api.rest_client)(api.configuration)
+    if session := connected_session(api):
+        twin.rest_client = copy.copy(api.rest_client)
+        twin.rest_client.pool_manager = session.with_own_connections()
+    else:
+        twin.rest_client = type(api.rest_client)(api.configuration)
     return twin
 
 

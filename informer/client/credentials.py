@@ -1,4 +1,4 @@
-"""A fresh token after a 401, read from where the client's own came from.
+"""A fresh token after a 401 for a client that a program has made itself. That of `informer.connect` renews its own.
 
 Inside a pod both clients read the token's file again by themselves. From a kubeconfig they read it once: an exec plugin (EKS, GKE, AKS)
 is never asked again, and after an hour or less the server refuses everything.
@@ -7,26 +7,21 @@ is never asked again, and after an hour or less the server refuses everything.
 from __future__ import annotations
 
 import asyncio
-import base64
-import binascii
-import importlib
-import json
-import logging
-import os
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
-from informer.client import kubeconfig
+from informer.client.api_client import connected_session
+from informer.client.config_error import ConfigError
 
-_log = logging.getLogger("informer.api")
+if TYPE_CHECKING:
+    from informer.client.kubeconfig import Context
 
 REFRESH_SECONDS = 60.0
-"""Seconds that a plugin, or a function of the caller, may take for a fresh token."""
-_HOW_TO = (
-    "pass on_unauthorized, such as"
-    " `lambda: load_kube_config(file, context, client_configuration=api_client.configuration)`"
-)
+"""Seconds that a function of the caller may take for a fresh token."""
+_HOW_TO = "make the client with informer.connect(), or pass on_unauthorized"
 # One for each client's configuration: many informers hear of a 401 at the same time, and one answer serves them all.
 _locks: WeakKeyDictionary[Any, asyncio.Lock] = WeakKeyDictionary()
 
@@ -36,7 +31,9 @@ class NoFreshTokenError(Exception):
 
 
 def token_of(api_client: Any) -> str:
-    """Return the token that the client sends, with its `Bearer`; empty when it sends none."""
+    """Return the token that the client sends, with its `Bearer`; empty when it sends none, or answers a 401 by itself."""
+    if connected_session(api_client):
+        return ""
     keys = getattr(getattr(api_client, "configuration", None), "api_key", None)
     return str(keys.get("BearerToken") or "").rstrip() if isinstance(keys, Mapping) else ""
 
@@ -55,75 +52,46 @@ async def refresh(api_client: Any, refused: str) -> None:
         NoFreshTokenError: the token stays as it is.
     """
     configuration: Any = getattr(api_client, "configuration", None)
-    package = next((p for p in ("kubernetes_asyncio", "kubernetes.aio") if _is_from(configuration, p)), None)
-    if package is None or not refused or configuration.refresh_api_key_hook is not None:
+    if not refused or getattr(configuration, "refresh_api_key_hook", True) is not None:
         return
     async with _locks.setdefault(configuration, asyncio.Lock()):
         if token_of(api_client) == refused:
-            configuration.api_key["BearerToken"] = await _read_token(package, configuration.host, refused)
+            try:
+                configuration.api_key["BearerToken"] = await _fetch_token(configuration.host, refused)
+            except (ConfigError, OSError) as error:
+                raise NoFreshTokenError(str(error)) from None
 
 
-async def _read_token(package: str, server: str, refused: str) -> str:
-    config: Any = importlib.import_module(f"{package}.config")
-    client: Any = importlib.import_module(f"{package}.client")
-    content = _read_kubeconfig()
-    context = _context_of(content, server, refused)
-    fresh = type.__call__(client.Configuration)  # a plain call would copy a default that others may have set
-    try:
-        async with asyncio.timeout(REFRESH_SECONDS):
-            await config.load_kube_config_from_dict(content, context, client_configuration=fresh)
-    # The loader raises whatever it stumbles over, and its texts may quote what a plugin printed.
-    except Exception as error:  # noqa: BLE001
-        raise NoFreshTokenError(f"context {context!r} of the kubeconfig gives none: {type(error).__name__}") from None
-    token = str(fresh.api_key.get("BearerToken") or "").rstrip()
+async def _fetch_token(server: str, refused: str) -> str:
+    from informer.client import identity, kubeconfig  # noqa: PLC0415 - `import informer` stays quick
+
+    context = _find_context(server, refused)
+    # Of several sources the one that the client's loader has taken, which is not kubectl's choice.
+    source = next(name for name in ("auth_provider", "exec", "token", "token_file") if getattr(context.user, name))
+    user = kubeconfig.User(context.user.title, context.user.file, **{source: getattr(context.user, source)})
+    token = (await identity.fetch_credentials(user, context.cluster)).authorization
     if not token or token == refused:
-        raise NoFreshTokenError(f"context {context!r} of the kubeconfig has no newer one; log in again")
-    if _subject(token) != _subject(refused):
-        raise NoFreshTokenError(f"context {context!r} of the kubeconfig is another user's; {_HOW_TO}")
+        raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig has no newer one; log in again")
+    if identity.subject_of(token) != identity.subject_of(refused):
+        raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig is another user's; {_HOW_TO}")
     return token
 
 
-def _read_kubeconfig() -> Mapping[str, Any]:
-    try:
-        return kubeconfig.read(os.environ.get("KUBECONFIG") or "~/.kube/config")
-    except (OSError, ValueError) as error:
-        raise NoFreshTokenError(f"the default kubeconfig cannot be read: {type(error).__name__}") from None
+def _find_context(server: str, refused: str) -> Context:
+    """Return a context with the only user of a server that the refused token can be from."""
+    from informer.client.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
 
-
-def _context_of(content: Mapping[str, Any], server: str, refused: str) -> str:
-    """The context with the only user that a kubeconfig has for a server, not counting those whose token stands in the file itself."""
-    users = {context["user"]: (name, user) for name, context, user in _contexts(content, server)}
-    changing = [name for name, user in users.values() if user.keys() & {"exec", "auth-provider", "tokenFile"}]
-    written = {f"Bearer {user['token']}": name for name, user in users.values() if "token" in user}
+    kubeconfig = Kubeconfig([path for path in default_paths() if Path(path).is_file()])  # the loader has emptied a pipe
+    by_user = {}
+    for name in kubeconfig.names("context"):
+        with suppress(ConfigError):
+            context = kubeconfig.context(name)
+            if (context.cluster.server or "").rstrip("/") == server.rstrip("/"):
+                by_user[context.user.title] = context
+    changing = [one for one in by_user.values() if one.user.exec or one.user.auth_provider or one.user.token_file]
+    written = {f"Bearer {one.user.token}": one for one in by_user.values() if one.user.token}
     found = [written[refused]] if refused in written else changing or [*written.values()]
     if len(found) != 1:
         many = "several users" if found else "no user with a token"
         raise NoFreshTokenError(f"the default kubeconfig has {many} for this server; {_HOW_TO}")
     return found[0]
-
-
-def _contexts(content: Mapping[str, Any], server: str) -> Iterator[tuple[str, Mapping[str, Any], Mapping[str, Any]]]:
-    """Each context of a server: its name, itself and its user."""
-    try:
-        clusters = {entry["name"]: entry["cluster"] for entry in content["clusters"]}
-        users = {entry["name"]: entry["user"] for entry in content["users"]}
-        for name, context in ((entry["name"], entry["context"]) for entry in content["contexts"]):
-            cluster, user = clusters.get(context["cluster"]), users.get(context.get("user"))
-            if cluster and user and str(cluster.get("server")).rstrip("/") == server.rstrip("/"):
-                yield name, context, user
-    except (TypeError, AttributeError, LookupError) as error:
-        raise NoFreshTokenError(f"the default kubeconfig cannot be read: {type(error).__name__}") from None
-
-
-def _subject(token: str) -> object:
-    """The subject of a JWT; None for any other token."""
-    try:
-        payload = token.split(".")[1]
-        claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
-        return claims.get("sub")
-    except (LookupError, ValueError, AttributeError, binascii.Error):
-        return None
-
-
-def _is_from(configuration: object, package: str) -> bool:
-    return any(f"{base.__module__}.".startswith(f"{package}.") for base in type(configuration).__mro__)

@@ -8,15 +8,14 @@ import os
 import signal
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
-from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 from attrs import evolve
 
 from informer._aio import plain
-from informer.client import kubeconfig
 from informer.client.api_client import find_api_client
+from informer.client.connection import connect
 from informer.client.lister_watcher import CallsApi
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.controller.controller import Controller, Reconcile
@@ -84,8 +83,7 @@ class Manager:
             another name is another operator, which does not own what this one has written.
         leader_election: True for one leader among all replicas, by a Lease of this name; or an elector of your own. False has
             to be written: two replicas without it work against each other.
-        api: An `ApiClient`. By default one is made as kubectl would: from KUBECONFIG, ~/.kube/config or the service account of
-            the pod.
+        api: An `ApiClient`. By default that of `informer.connect()`.
         port: Serves `/livez`, `/readyz` and `/metrics`; None for no server.
         grace_period: Seconds that runs have to end after SIGTERM. It should be less than the pod's own, 30 s by default.
         options: For all informers. Metrics go to their registry, by default prometheus-client's own.
@@ -142,6 +140,7 @@ class Manager:
         Raises:
             RuntimeError: It was used before.
             OSError: The port is taken.
+            ConfigError: There is no cluster to connect to.
         """
         if self._body is not None:
             raise RuntimeError(f"manager {self.name} was used before; make a new one")
@@ -166,7 +165,7 @@ class Manager:
             self._stack.callback(self._stop_handling_signals, loop)
         count_leader(self._options.registry, self.name, 0)
         if self._api is None:
-            self._api = await self._stack.enter_async_context(await _make_client())
+            self._api = await self._stack.enter_async_context(connect())
         if self._port is not None:
             await self._serve(self._port)
         self.factory = await self._stack.enter_async_context(InformerFactory(self._api, options=self._options))
@@ -199,6 +198,7 @@ class Manager:
         Raises:
             RuntimeError: It was used before.
             OSError: The port is taken.
+            ConfigError: There is no cluster to connect to.
         """
         if self._host is not None or self._body is not None:
             raise RuntimeError(f"manager {self.name} was used before; make a new one")
@@ -485,25 +485,3 @@ class Manager:
 
     def _informers(self) -> Sequence[SharedInformer[Any]]:
         return self.factory.informers if hasattr(self, "factory") else ()
-
-
-async def _make_client() -> Any:
-    """An `ApiClient` of the usual configuration; closes with its context."""
-    from kubernetes_asyncio import client, config  # noqa: PLC0415 - 0.3 s for those only who bring no client
-
-    settings = client.Configuration()
-    if named := _kubeconfig():
-        content = kubeconfig.read(named)
-        if not content["contexts"]:
-            raise config.ConfigException(f"there is no context in the kubeconfig {named}")
-        await config.load_kube_config_from_dict(content, client_configuration=settings)
-    else:
-        config.load_incluster_config(client_configuration=settings)  # type: ignore[no-untyped-call, unused-ignore]
-    kubeconfig.skip_needless_proxy(settings)
-    return client.ApiClient(settings)
-
-
-def _kubeconfig() -> str:
-    """The files that kubectl would read; empty in a pod that has none."""
-    usual = Path("~/.kube/config").expanduser()
-    return os.environ.get("KUBECONFIG") or (str(usual) if usual.exists() else "")

@@ -22,8 +22,8 @@ from informer import (
     Shard,
     SharedInformer,
     checks,
+    connect,
 )
-from informer.cli.connect import connect
 from informer.client.shard import hash_uid
 from tests.bench.measure import begin, bring_updates
 from tests.bench.objects import FIRST_VERSION, uid
@@ -157,8 +157,8 @@ async def measure(
     loop = asyncio.get_running_loop()
     handled, caught_up = loop.create_future(), loop.create_future()
     last = f"{FIRST_VERSION + objects + events}"
-    async with connect(kubeconfig, context) as connection:
-        api, more = connection.api, dict(source or {})
+    async with connect(kubeconfig, context) as api:
+        more = dict(source or {})
         expected = objects
         if shard or foreign:
             # The shard of the last event, which ends the run.

@@ -8,15 +8,15 @@ from typing import Any
 from kubernetes_asyncio import watch
 from kubernetes_asyncio.client import CoreV1Api
 
-from informer.cli.connect import connect
+from informer import connect
 from tests.bench.measure import begin, bring_updates
 
 
 async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[str, Any]:
     """Costs per object of listing in pages of 500, and per event of watching."""
     kept: dict[str, Any] = {}
-    async with connect(kubeconfig, None) as connection:
-        pods = CoreV1Api(connection.api)
+    async with connect(kubeconfig) as api:
+        pods = CoreV1Api(api)
         query: dict[str, Any] = {"limit": 500}
         span = await begin()
         while True:

@@ -1,74 +1,225 @@
-"""Several kubeconfigs as one, and addresses that no proxy is asked for: as Go's programs have it."""
+"""Which cluster `informer.connect` takes, and what it says when it cannot. No test here sends a request."""
 
 from __future__ import annotations
 
-import traceback
+import json
+import os
+import pickle
+import ssl
 from pathlib import Path
+from typing import Any
 
 import pytest
+from kubernetes_asyncio.config import ConfigException, incluster_config
 
-from informer.client.kubeconfig import is_reached_directly, merge, read
+import informer.testing
+from informer import InformerError, connect
+from tests.kubeconfigs import NOWHERE, V1, failure, isolate, write
 
-
-def test_paths_start_at_their_file(tmp_path: Path) -> None:
-    """When files name others, each path should start at the file it stands in; a plain command is looked for in PATH."""
-    team = {"clusters": [{"name": "c", "cluster": {"server": "https://h", "certificate-authority": "ca.crt"}}]}
-    own = {
-        "users": [
-            {"name": "cert", "user": {"client-certificate": "../me.crt", "client-key": "/keys/me.key"}},
-            {"name": "token", "user": {"tokenFile": "token", "exec": {"command": "bin/login"}}},
-            {"name": "path", "user": {"exec": {"command": "login"}}},
-        ]
-    }
-    merged = merge({str(tmp_path / "team" / "config"): team, str(tmp_path / "own" / "config"): own})
-    assert merged["clusters"][0]["cluster"]["certificate-authority"] == str(tmp_path / "team" / "ca.crt")
-    cert, token, path = (user["user"] for user in merged["users"])
-    assert cert == {"client-certificate": str(tmp_path / "own" / ".." / "me.crt"), "client-key": "/keys/me.key"}
-    assert token == {
-        "tokenFile": str(tmp_path / "own" / "token"),
-        "exec": {"command": str(tmp_path / "own" / "bin" / "login")},
-    }
-    assert path == {"exec": {"command": "login"}}
+AUTHORITY = Path(informer.testing.__file__).with_name("authority.pem")
 
 
-def test_what_comes_first_counts() -> None:
-    """When files disagree, the first to say something should count; lists that are null, and empty files, say nothing."""
-    first = {"users": None, "clusters": [{"name": "c", "cluster": {"server": "one"}}], "current-context": ""}
-    second = {"clusters": [{"name": "c", "cluster": {"server": "two"}}], "current-context": "a"}
-    merged = merge({"empty": None, "first": first, "second": second, "third": {"current-context": "b"}})
-    assert merged["current-context"] == "a"
-    assert [cluster["cluster"]["server"] for cluster in merged["clusters"]] == ["one"]
+@pytest.fixture(autouse=True)
+def _isolated(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    isolate(monkeypatch, tmp_path)
+
+
+@pytest.fixture
+def pod(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    """The folder of a service account."""
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "::1")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "1")
+    monkeypatch.setattr(incluster_config, "SERVICE_TOKEN_FILENAME", str(tmp_path / "token"))
+    monkeypatch.setattr(incluster_config, "SERVICE_CERT_FILENAME", str(AUTHORITY))
+    (tmp_path / "token").write_text("of-the-pod\n")
+    (tmp_path / "namespace").write_text("mine\n")
+    return tmp_path
+
+
+async def chosen(kubeconfig: str | Path | None = None, context: str | None = None) -> tuple[Any, ...]:
+    async with connect(kubeconfig, context) as api:
+        return api.context, api.configuration.host, api.configuration.api_key.get("BearerToken"), api.namespace
+
+
+async def test_which_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When several places have a kubeconfig, it should take the argument before KUBECONFIG, and that before the home folder."""
+    write(tmp_path / ".kube/config", home={})
+    assert (await chosen())[0] == "home"
+    monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "one", variable={})))
+    assert (await chosen())[0] == "variable"
+    assert (await chosen(write(tmp_path / "a:b", argument={})))[0] == "argument"
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "missing"))
+    assert str(await failure()) == f"there is no kubeconfig at {tmp_path}/missing; set KUBECONFIG to the path of one"
+
+
+async def test_several_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When KUBECONFIG names several files, it should take each name from the first that has it, and start paths at that file."""
+    write(tmp_path / "first", f"{NOWHERE}/first/", a={"token": "first"})
+    write(
+        tmp_path / "own/second", f"{NOWHERE}/second", b={"tokenFile": "token"}, a={"token": "second"}, unused={"as": 1}
+    )
+    (tmp_path / "own/token").write_text("\ufeff own \r\n")
+    (tmp_path / "empty").touch()
+    (tmp_path / "nulls").write_text("users:\nclusters: [null]\ncurrent-context: ''")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(["missing", "empty", "", "nulls", "first", "own/second"]))
+    assert await chosen() == ("a", f"{NOWHERE}/first", "Bearer first", "default")
+    assert await chosen(context="b") == ("b", f"{NOWHERE}/first", "Bearer own", "default")
+    assert str(await failure(context="x")).endswith("has no context x; choose one of: a, b, unused")
+    assert str(await failure(context="unused")).startswith(f"user unused in {tmp_path}/own/second: as: ")
+
+
+@pytest.mark.parametrize("content", [None, "", "contexts: [{name: a}]"])
+async def test_in_a_pod(pod: Path, monkeypatch: pytest.MonkeyPatch, content: str | None) -> None:
+    """When a pod's KUBECONFIG gives no current context, it should use the service account, unless a file or context is named."""
+    if content is not None:
+        (pod / "config").write_text(content)
+    monkeypatch.setenv("KUBECONFIG", str(pod / "config"))
+    assert await chosen() == (None, "https://[::1]:1", "Bearer of-the-pod", "mine")
+    monkeypatch.setenv("POD_NAMESPACE", "other")
+    assert (await chosen())[3] == "other"
+    await failure(pod / "config")
+    await failure("")
+    await failure(context="a")
+    (pod / "token").unlink()
+    assert "automountServiceAccountToken" in str(await failure())
+
+
+@pytest.mark.usefixtures("pod")
+async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When the kubeconfig is a pipe, it should serve every connection of the process, which never falls back to the pod."""
+    reading, writing = os.pipe()
+    os.write(writing, write(tmp_path / "config", me={"token": "piped"}).read_bytes())
+    os.close(writing)
+    monkeypatch.setenv("KUBECONFIG", f"/dev/fd/{reading}")
+    try:
+        assert [await chosen(), await chosen()] == [("me", NOWHERE, "Bearer piped", "default")] * 2
+    finally:
+        os.close(reading)
+
+
+BROKEN_FILES = [
+    ("", "has no current-context; add a context"),
+    ("s3cret", "it holds no mapping"),
+    ("kind: Secret", "its kind is not Config"),
+    ("a: {token: s3cret, x: [}", "line 1"),
+    ("a: *s3cret", "is not YAML"),
+    ("a: s3cret\n\0", "is not YAML"),
+    ("a: !!bool s3cret", "is not YAML"),
+    ("contexts: s3cret", "contexts: expected array, got str"),
+    ("current-context: 2024", "current-context: expected str, got int; put the value in quotes"),
+    ("{contexts: [{name: a}], current-context: a}", "cluster is not set"),
+    ("{contexts: [{name: a, context: {cluster: x}}], current-context: a}", "there is no cluster x"),
+    ("{contexts: [{name: a, context: {cluster: x}}, {name: a}], current-context: a}", "defined twice"),
+]
+
+
+@pytest.mark.usefixtures("pod")
+@pytest.mark.parametrize(("content", "message"), BROKEN_FILES, ids=range(len(BROKEN_FILES)))
+async def test_broken_files(tmp_path: Path, content: str, message: str) -> None:
+    """When a file is broken, it should name the file and the problem, and quote nothing."""
+    (tmp_path / "config").write_bytes(content.encode("latin-1"))
+    text = str(await failure(tmp_path / "config"))
+    assert message in text
+    assert str(tmp_path / "config") in text
+
+
+BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
+    ("cluster", {"server": None}, "server is not set", ConfigException),
+    ("cluster", {"server": "localhost:1"}, "server is not an http or https address", ConfigException),
+    ("cluster", {"server": "https://me:s3cret@localhost:port"}, "server is not", ConfigException),
+    ("cluster", {"insecure-skip-tls-verify": "false"}, "insecure-skip-tls-verify: expected bool", TypeError),
+    ("cluster", {"certificate-authority": "missing"}, "cannot read certificate-authority /", ConfigException),
+    ("cluster", {"certificate-authority-data": "s3cret"}, "certificate-authority-data is not base64", ValueError),
+    ("cluster", {"certificate-authority-data": "s3cretAA"}, "holds no PEM certificate", ssl.SSLError),
+    ("cluster", {"tls-server-name": ".a"}, "tls-server-name is not a host name", ConfigException),
+    ("cluster", {"proxy-url": "socks5://me:s3cret@localhost:1"}, "proxy-url is a socks5 proxy", ConfigException),
+    ("cluster", {"proxy-url": "s3cret:s3cret@localhost"}, "proxy-url is not an address", ConfigException),
+    ("user", {"token": ["s3cret"]}, "token: expected str, got array", ConfigException),
+    ("user", {"token": "s3cret\nX: y"}, "token holds a line break", ConfigException),
+    ("user", {"tokenFile": "missing"}, "cannot read tokenFile /", FileNotFoundError),
+    ("user", {"tokenFile": os.devnull}, "is empty", ConfigException),
+    ("user", {"tokenFile": "eyJs3cret"}, "does not look like a path", ConfigException),
+    ("user", {"client-certificate": AUTHORITY}, "has no key", ssl.SSLError),
+    ("user", {"client-certificate": AUTHORITY, "client-key": "s3cret" * 60}, "cannot read client-key", OSError),
+    ("user", {"client-certificate": AUTHORITY, "client-key-data": "s3cretAA"}, "unencrypted key", ssl.SSLError),
+    ("user", {"as-groups": ["viewers"]}, "as-groups is set without a user", ConfigException),
+    ("user", {"as": "a", "as-groups": "viewers"}, "as-groups: expected array", ConfigException),
+    ("user", {"as": "a\r\nImpersonate-Group: b"}, "as holds a line break", ConfigException),
+    ("user", {"auth-provider": {"name": "azure"}}, "exec plugin", ConfigException),
+    ("user", {"auth-provider": {"name": "oidc", "config": {"id-token": "s3cret"}}}, "gave no token", ValueError),
+    ("user", {"exec": {"apiVersion": V1}}, "exec: object missing required field command", ConfigException),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x s3cret"}}, "put its arguments in args", FileNotFoundError),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x", "installHint": "get\nit"}}, "; get it", FileNotFoundError),
+    ("user", {"exec": {"apiVersion": V1, "command": "./x", "args": ["s3cret\0"]}}, "cannot pass args", ValueError),
+]
+
+
+@pytest.mark.parametrize(("part", "fields", "message", "kind"), BROKEN_FIELDS, ids=range(len(BROKEN_FIELDS)))
+async def test_broken_fields(tmp_path: Path, part: str, fields: Any, message: str, kind: type[Exception]) -> None:
+    """When a field is wrong, it should name it, in an error that an `except` for kubernetes-asyncio's loader catches."""
+    cluster, user = (fields, {}) if part == "cluster" else ({}, fields)
+    path = write(tmp_path / "config", {"server": NOWHERE} | cluster, c=user)
+    error = pickle.loads(pickle.dumps(await failure(path)))
+    assert str(error).startswith(f"{part} c in {path}: ")
+    assert message in str(error)
+    assert all(isinstance(error, one) for one in (kind, ConfigException, InformerError))
+
+
+async def test_no_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When it gets a folder, an endless file or the content instead of a path, it should say so and not repeat the content."""
+    assert "Is a directory" in str(await failure(tmp_path))
+    assert "larger than 16 MiB" in str(await failure("/dev/zero"))
+    for content in ("users:\n- token: s3cret", json.dumps({"token": "s3cret"}), "s3cret" * 100):
+        await failure(content)
+        monkeypatch.setenv("KUBECONFIG", content)
+        await failure()
+
+
+async def test_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """When a kubeconfig works but is unsafe or incomplete, it should connect and warn."""
+    path = tmp_path / "config"
+    await chosen(write(path, "http://localhost:1", me={"token": "s3cret"}))
+    await chosen(write(path, "http://cluster.test"))
+    assert caplog.messages == []
+    assert (await chosen(write(path, "http://me:s3cret@cluster.test/a")))[1] == "http://cluster.test/a"
+    await chosen(write(path, {"server": NOWHERE, "insecure-skip-tls-verify": True, "certificate-authority": AUTHORITY}))
+    path.write_text(write(path).read_text().replace('"user": "me"', '"user": "you"'))
+    await chosen(path)
+    for message, expected in zip(caplog.messages, ("unencrypted", "overrides", "no user you"), strict=True):
+        assert expected in message
+    assert "s3cret" not in caplog.text
 
 
 @pytest.mark.parametrize(
-    ("url", "directly"),
+    ("host", "direct", "proxied"),
     [
-        ("https://127.0.0.1:6443", True),
-        ("https://localhost:6443", True),
-        ("https://[::1]:6443", True),
-        ("https://10.96.0.1:443", True),
-        ("https://[fd00::1]:443", True),
-        ("https://192.0.2.7", True),
-        ("https://192.0.2.8", False),
-        ("https://api.example.test", False),  # names are aiohttp's business
-        ("", False),
+        (
+            "api.cluster.test:6443",
+            ["*", "API.cluster.test:6443", "cluster.test", ".cluster.test", "*.test:6443", "a, test ,b"],
+            ["", "api.cluster.test:443", ".api.cluster.test", "luster.test", ":6443", "0.0.0.0/0"],
+        ),
+        ("192.0.2.7", ["192.0.2.7", "192.0.2.7:443", "192.0.2.1/24"], ["192.0.2.7:80", "2.7", "192.0.2.0/99", "::/0"]),
+        ("[2001:db8::1]", ["2001:db8::/32", "2001:DB8:0::1", "[2001:db8::1]:443"], ["[2001:db8::1]:1"]),
+        ("localhost", [""], []),
+        ("[::1]:1", [""], []),
     ],
 )
-def test_proxies(monkeypatch: pytest.MonkeyPatch, url: str, directly: bool) -> None:
-    """When an address is this machine's, or in a network of NO_PROXY, no proxy should be asked for it."""
-    monkeypatch.setenv("NO_PROXY", ".svc, 10.0.0.0/8,fd00::/8,192.0.2.7,10.0.0.0/99")
-    assert is_reached_directly(url) is directly
+async def test_no_proxy(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, host: str, direct: list[str], proxied: list[str]
+) -> None:
+    """When the environment names a proxy, it should be used unless NO_PROXY, read as Go reads it, covers the server."""
+    monkeypatch.setenv("HTTPS_PROXY", "localhost:1")
+    monkeypatch.setenv("https_proxy", "localhost:2")
+    for entry in direct + proxied:
+        monkeypatch.setenv("no_proxy", entry)
+        async with connect(write(tmp_path / "config", f"https://{host}")) as api:
+            assert api.configuration.proxy == (None if entry in direct else "http://localhost:1"), entry
 
 
-@pytest.mark.parametrize(
-    "broken",
-    ["{token: s3cret, x: [}", "{password: !s3cret}", "{password: *s3cret}", "s3cret\n\xff"],
-    ids=["syntax", "tag", "alias", "binary"],  # the file's path has them in it
-)
-def test_a_damaged_file(tmp_path: Path, broken: str) -> None:
-    """When a file is damaged beside a password, the error should name the file, and show nothing of what stands there."""
-    path = tmp_path / "config"
-    path.write_bytes(f"users:\n- name: a\n  user: {broken}\n".encode("latin-1"))
-    with pytest.raises(ValueError, match="config is not YAML") as caught:
-        read(str(path))
-    assert "s3cret" not in "".join(traceback.format_exception(caught.value))
+async def test_socks_in_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When the environment's proxy speaks SOCKS, it should name the variable, but only if that proxy would be used."""
+    monkeypatch.setenv("https_proxy", "socks5h://me:s3cret@localhost:1")
+    await chosen(write(tmp_path / "config"))
+    error = await failure(write(tmp_path / "config", "https://cluster.test"))
+    assert str(error).startswith("https_proxy is a socks5h proxy")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import signal
 from contextlib import suppress
@@ -669,20 +668,6 @@ async def test_the_usual_configuration(server: FakeApiServer, tmp_path: Path, mo
         await running
     await asyncio.sleep(1)
     assert server.open_connections == 0
-
-
-async def test_the_first_of_several_contexts(
-    server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """When KUBECONFIG names several files, the cluster should be kubectl's: that of the first current context."""
-    other = json.loads(server.kubeconfig(tmp_path / "config").read_text())
-    other["clusters"][0] = {"name": "production", "cluster": {"server": "http://127.0.0.1:1"}}
-    other["contexts"][0] = {"name": "production", "context": {"cluster": "production", "user": "fake"}}
-    (tmp_path / "other").write_text(json.dumps(other | {"current-context": "production"}))
-    monkeypatch.setenv("KUBECONFIG", f"{tmp_path / 'config'}{os.pathsep}{tmp_path / 'other'}")
-    async with await controller_manager._make_client() as api:
-        assert api.configuration.host == server.url
-        assert getattr(api.configuration, "trust_env", False) is False  # nor does HTTPS_PROXY count on this machine
 
 
 async def test_the_last_event(server: FakeApiServer) -> None:

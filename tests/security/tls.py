@@ -67,7 +67,9 @@ class Authority:
         )
         return cls(root, directory)
 
-    def issue(self, name: str, *, subject: str = "", names: str = "", seconds: float = 86400.0) -> Issued:
+    def issue(
+        self, name: str, *, subject: str = "", names: str = "", seconds: float = 86400.0, key_identifier: bool = True
+    ) -> Issued:
         """A certificate that is valid for so many seconds from now: a server's if it has `names`, else a client's.
 
         Negative: it expired so long ago.
@@ -76,7 +78,7 @@ class Authority:
         (self.directory / "openssl.cnf").write_text(_CONFIG.format(directory=self.directory))
         (self.directory / "index.txt").touch()
         usage = "serverAuth" if names else "clientAuth"
-        extensions = f"extendedKeyUsage={usage}\nauthorityKeyIdentifier=keyid\n"
+        extensions = f"extendedKeyUsage={usage}\nauthorityKeyIdentifier={'keyid' if key_identifier else 'none'}\n"
         (self.directory / "extensions").write_text(extensions + (f"subjectAltName={names}\n" if names else ""))
         now = datetime.now(UTC)
         start, end = (f"{now + timedelta(seconds=by):%Y%m%d%H%M%SZ}" for by in (-86400.0, seconds))

@@ -1,0 +1,112 @@
+"""kubernetes-asyncio's client over a session that adds a login's credentials to each request."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import aiohttp
+from kubernetes_asyncio.client import ApiClient, Configuration
+
+from informer.client.identity import basic
+from informer.client.kubeconfig import Context
+from informer.client.login import Login
+
+
+class ConnectedClient(ApiClient):
+    """An `ApiClient` whose credentials stay fresh; see `informer.connect`.
+
+    Attributes:
+        context: The name of the kubeconfig's context; None for the service account of a pod.
+        namespace: That of the context or the pod, or `default`.
+    """
+
+    def __init__(self, context: Context) -> None:
+        configuration = Configuration()
+        self._login = Login(context, configuration)
+        super().__init__(configuration)
+        self.context = context.name
+        self.namespace = context.namespace
+
+    async def log_in(self) -> None:
+        """Get the first credentials."""
+        rest: Any = self.rest_client
+        await rest.close()  # older versions of the client cannot be told to leave `.netrc` alone
+        await self._login.start()
+        rest.pool_manager = Session(self._login, self.configuration.connection_pool_maxsize)
+
+    async def close(self) -> None:
+        """Close all connections, and end the login."""
+        try:
+            await super().close()
+        finally:
+            await self._login.close()
+
+
+class Session:
+    """Takes the place of the aiohttp session, which every request of an `ApiClient` goes through.
+
+    The SSL context is an argument of each request, and aiohttp pools connections by it. So requests with a new certificate get new
+    connections, and running watches keep theirs.
+    """
+
+    def __init__(self, login: Login, max_connections: int) -> None:
+        self._login = login
+        self._max_connections = max_connections
+        # kubernetes-asyncio's `Watch` needs a buffer that holds a whole object.
+        self._session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=max_connections), read_bufsize=2 << 20
+        )
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(object.__getattribute__(self, "_session"), name)
+
+    def with_own_connections(self) -> Session:
+        """Return a new session with the same login."""
+        return Session(self._login, self._max_connections)
+
+    async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
+        """Send a request; after a 401 once more, if there are other credentials by then."""
+        login = self._login
+        if self._session.closed:
+            raise RuntimeError("the client is closed; use it inside of `async with informer.connect()`")
+        # The client has copied the token from its configuration, and it may be about to change. Any other is the caller's own.
+        headers = dict(headers or {})
+        if headers.get("authorization") == login.credentials.authorization:
+            del headers["authorization"]
+        timeout = options.get("timeout")
+        async with asyncio.timeout(getattr(timeout, "total", timeout) or None):
+            attempts = await login.renew_if_due()
+            sent = login.credentials
+            response = await self._send(method, url, headers, options)
+            if response.status != 401 or _has(headers, "authorization"):
+                return response
+            try:
+                await login.renew_refused(attempts)
+            except BaseException:
+                response.close()
+                raise
+            if login.credentials == sent:
+                return response
+            response.close()
+            return await self._send(method, url, headers, options)
+
+    async def _send(
+        self, method: str, url: str, given: dict[str, str], options: dict[str, Any]
+    ) -> aiohttp.ClientResponse:
+        login, headers = self._login, list(given.items())
+        if login.credentials.authorization and not _has(given, "authorization"):
+            headers.append(("Authorization", login.credentials.authorization))
+        if not _has(given, "impersonate-user"):
+            headers += login.impersonation
+        route: dict[str, Any] = {"proxy": login.proxy}
+        if login.tls:
+            route["ssl"] = login.tls.context
+            if login.proxy and login.proxy.user:  # aiohttp quotes the proxy's address when a tunnel is refused
+                route["proxy"] = login.proxy.with_user(None)
+                route["proxy_headers"] = {"Proxy-Authorization": basic(login.proxy.user, login.proxy.password)}
+        return await self._session.request(method, url, headers=headers, **route | options)
+
+
+def _has(headers: dict[str, str], name: str) -> bool:
+    return name in map(str.lower, headers)

@@ -1,0 +1,131 @@
+"""Asks the exec plugin of a kubeconfig for credentials.
+
+As with kubectl, the plugin writes to this process's stderr: an address to log in at, or why it failed. No error quotes its output.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import os
+import subprocess
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from informer.client.kubeconfig import Cluster, Fields, Plugin, User
+from informer.client.tls import read_authority
+
+SECONDS = 60.0
+"""How long a plugin may take."""
+SECONDS_AT_A_TERMINAL = 600.0
+"""The same when a person may have to log in."""
+_MAX_OUTPUT_BYTES = 1 << 20
+
+
+class Status(Fields, rename="camel"):
+    """The credentials in a plugin's answer."""
+
+    token: str | None = None
+    client_certificate_data: str | None = None
+    client_key_data: str | None = None
+    expiration_timestamp: datetime | None = None
+
+
+class _Answer(Fields, rename="camel"):
+    api_version: str
+    status: Status
+
+
+async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
+    """Run a user's plugin, and return its answer.
+
+    Raises:
+        ConfigError: It cannot be run, fails, takes too long, or gives no credentials.
+    """
+    # A whole command line in `command` is a common mistake, and may hold a secret.
+    program, space, _ = plugin.command.partition(" ")
+    what = f"exec command {program}{' ...' if space else ''}"
+    terminal = os.isatty(0)
+    if plugin.interactive_mode == "Always" and not terminal:
+        raise user.error(f"{what} needs a terminal (interactiveMode: Always); run this in one, or use another user")
+    interactive = terminal and plugin.interactive_mode != "Never"
+    spec = {"interactive": interactive} | ({"cluster": _describe(cluster)} if plugin.provide_cluster_info else {})
+    request = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
+    variables = {variable.name: variable.value or "" for variable in plugin.env or ()}
+    variables["KUBERNETES_EXEC_INFO"] = json.dumps(request)
+    command = user.resolve(plugin.command) if os.sep in plugin.command else plugin.command
+    seconds = SECONDS_AT_A_TERMINAL if terminal else SECONDS
+    try:
+        async with asyncio.timeout(seconds):
+            code, output = await _run([command, *(arg or "" for arg in plugin.args or ())], variables, interactive)
+    except TimeoutError:
+        raise user.error(f"{what} gave no answer within {seconds:g} s; run it by hand to see why") from None
+    except OSError as error:
+        fix = plugin.install_hint or ("put its arguments in args" if space else "install it, or correct the command")
+        raise user.error(f"cannot run {what}: {error.strerror}; {fix}", type(error)) from None
+    except ValueError:
+        raise user.error(
+            f"cannot pass args or env to {what}; remove NUL characters, and = from names", ValueError
+        ) from None
+    if code and len(output) <= _MAX_OUTPUT_BYTES:
+        raise user.error(f"{what} failed with exit code {code}; see its message on stderr, and log in again")
+    try:
+        answer = msgspec.json.decode(output, type=_Answer)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        raise user.error(f"{what} printed no valid ExecCredential; run it by hand to see its output") from None
+    status = answer.status
+    if answer.api_version != plugin.api_version:
+        raise user.error(f"{what} answers in another apiVersion than exec.apiVersion; update the plugin or the field")
+    if bool(status.client_certificate_data) != bool(status.client_key_data) or not (
+        status.token or status.client_key_data
+    ):
+        raise user.error(f"{what} gave neither a token nor a certificate with its key; log in again")
+    return status
+
+
+def _describe(cluster: Cluster) -> dict[str, Any]:
+    authority = read_authority(cluster)
+    own = (one for one in cluster.extensions or () if one.get("name") == "client.authentication.k8s.io/exec")
+    fields = {
+        "server": cluster.server,
+        "tls-server-name": cluster.tls_server_name,
+        "insecure-skip-tls-verify": cluster.insecure_skip_tls_verify,
+        "certificate-authority-data": authority and base64.b64encode(authority.content).decode(),
+        "proxy-url": cluster.proxy_url,
+        "disable-compression": cluster.disable_compression,
+    }
+    return {name: value for name, value in fields.items() if value} | {"config": next(own, {}).get("extension")}
+
+
+class _Process(asyncio.SubprocessProtocol):
+    """Collects the output. asyncio's own `Process` cannot be given up while a child of the plugin holds the pipe."""
+
+    def __init__(self) -> None:
+        self.output = bytearray()
+        self.finished, self.exited = asyncio.Event(), asyncio.Event()
+
+    def pipe_data_received(self, _fd: int, data: bytes) -> None:
+        self.output += data
+        if len(self.output) > _MAX_OUTPUT_BYTES:
+            self.finished.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.finished.set()
+
+
+async def _run(command: list[str], variables: dict[str, str], interactive: bool) -> tuple[int | None, bytearray]:
+    transport, process = await asyncio.get_running_loop().subprocess_exec(
+        _Process, *command, env=os.environ | variables, stdin=None if interactive else subprocess.DEVNULL, stderr=None
+    )
+    try:
+        await process.finished.wait()
+    finally:
+        transport.close()  # kills it, if it still runs
+        await process.exited.wait()
+    return transport.get_returncode(), process.output

@@ -1,0 +1,172 @@
+"""Keeps the credentials of one context fresh, for all requests of a client."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import logging
+import math
+import time
+from contextlib import suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from informer.client import route
+from informer.client.config_error import ConfigError
+from informer.client.identity import Credentials, fetch_credentials, impersonation_headers, subject_of
+from informer.client.kubeconfig import Context, Kubeconfig, User
+from informer.client.tls import Pem, Tls, read_authority
+
+_log = logging.getLogger("informer.api")
+
+_FILE_SECONDS = 60.0
+"""Token and certificate files are read again after this time."""
+_WAIT_SECONDS = 1.0
+"""How long a request waits for a renewal while the old credentials are still valid."""
+
+
+class Login:
+    """The settings of a context, and its credentials at this moment.
+
+    A renewal is a task of its own. All requests share it, and one that is cancelled does not end a slow plugin.
+
+    Raises:
+        ConfigError: The context cannot be used.
+    """
+
+    def __init__(self, context: Context, configuration: Any) -> None:
+        self.server = route.find_server(context.cluster)
+        self.proxy = route.find_proxy(context.cluster)
+        self.impersonation = impersonation_headers(context.user)
+        self.credentials = Credentials()
+        self.tls: Tls | None = None
+        self._attempts = 0  # to replace credentials that have expired or were refused
+        self._closed = False
+        self._failure = ""
+        self._context = context
+        self._configuration = configuration
+        self._user_in_file = context.user
+        self._user = copy.deepcopy(context.user)  # an auth-provider writes into it
+        self._read_files_at = -math.inf
+        self._renewal: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Get the first credentials, and fill in the client's configuration.
+
+        Raises:
+            ConfigError: There are none.
+        """
+        await self._fetch(needed=False)
+        cluster, own = self._context.cluster, self._configuration
+        plain = self.server.with_user(None).with_query(None).with_fragment(None)
+        own.host = str(cluster.server if plain == self.server else plain).rstrip("/")
+        own.proxy = str(self.proxy) if self.proxy else None
+        own.trust_env = False
+        own.verify_ssl = not cluster.insecure_skip_tls_verify
+        own.tls_server_name = cluster.tls_server_name
+        own.disable_strict_ssl_verification = True
+        # For copies, such as those of `Configuration.set_default`.
+        own.refresh_api_key_hook = lambda other: None if other is own else self._publish(other)
+
+        if self.server.scheme == "http" and self.credentials.authorization and not route.is_loopback(self.server):
+            _log.warning(
+                "%s", cluster.error("server begins with http:, so credentials are sent unencrypted; use https:")
+            )
+        if cluster.insecure_skip_tls_verify and self.tls and self.tls.pems[0]:
+            _log.warning("%s", cluster.error("insecure-skip-tls-verify overrides certificate-authority; remove one"))
+        if name := self._context.missing_user:
+            _log.warning("%s", self._user.error(f"there is no user {name}, so no credentials are sent; add the user"))
+
+    async def renew_if_due(self) -> int:
+        """Renew credentials that have expired, and read the files again if it is time. Returns the argument for `renew_refused`."""
+        before = self._attempts
+        if self._has_expired():
+            await self._renew(needed=True)
+        elif (not self._renewal or self._renewal.done()) and asyncio.get_running_loop().time() >= self._read_files_at:
+            await self._renew(needed=False)
+        return before if self._failure else self._attempts  # one request does not run a failing plugin twice
+
+    async def renew_refused(self, attempts: int) -> None:
+        """Renew the credentials after a 401, unless that was tried since the request began."""
+        while self._attempts == attempts and not self._closed:
+            await self._renew(needed=True)
+
+    async def close(self) -> None:
+        """End a renewal that is running, and delete the temporary files."""
+        self._closed = True
+        if self.tls:
+            self.tls.close()
+        if self._renewal and self._renewal.cancel():
+            await asyncio.wait([self._renewal])
+
+    def _has_expired(self) -> bool:
+        return self.credentials.expires is not None and time.time() >= self.credentials.expires
+
+    async def _renew(self, *, needed: bool) -> None:
+        if self._closed:
+            return
+        if not self._renewal or self._renewal.done():
+            self._renewal = asyncio.create_task(self._try_to_fetch(needed=needed), name="renew credentials")
+        await asyncio.wait([self._renewal], timeout=None if needed else _WAIT_SECONDS)
+
+    async def _try_to_fetch(self, *, needed: bool) -> None:
+        try:
+            await self._fetch(needed=needed)
+            self._failure = ""
+        except ConfigError as error:
+            if str(error) != self._failure:
+                _log.warning("cannot renew the credentials, so the old ones stay in use: %s", str(error))
+            self._failure = str(error)
+        finally:
+            self._attempts += needed
+
+    async def _fetch(self, *, needed: bool) -> None:
+        """Replace the credentials: all of them, or after an error none. A plugin is asked again only if that is `needed`."""
+        cluster, credentials = self._context.cluster, self.credentials
+        if needed and credentials.expires is None:
+            self._read_user_again()
+        if needed or credentials.expires is None:
+            credentials = await fetch_credentials(self._user, cluster)
+        tls = self.tls
+        if self.server.scheme == "https":
+            pems = (self._read_authority(), credentials.certificate, credentials.key)
+            if tls is None or tls.pems != pems:
+                tls = Tls(cluster, *pems)
+        if (credentials, tls) != (self.credentials, self.tls):
+            self.credentials, self.tls = credentials, tls
+            self._publish(self._configuration)
+        self.credentials = credentials  # equal ones may expire later
+        self._read_files_at = asyncio.get_running_loop().time() + _FILE_SECONDS
+
+    def _read_authority(self) -> Pem | None:
+        try:
+            return read_authority(self._context.cluster)
+        except ConfigError:
+            if self.tls is None:
+                raise
+            return self.tls.pems[0]  # a file that is gone must not keep a token from being renewed
+
+    def _read_user_again(self) -> None:
+        """Take the secrets that a new login has written into the kubeconfig, if they are for the same user and server."""
+        with suppress(ConfigError):  # the files that it names may still have new ones
+            now = Kubeconfig(self._context.files).context(self._context.name)
+            same = now.cluster.server == self._context.cluster.server and _who(now.user) == _who(self._user_in_file)
+            if same and now.user != self._user_in_file:
+                self._user_in_file, self._user = now.user, copy.deepcopy(now.user)
+
+    def _publish(self, configuration: Any) -> None:
+        """Write the credentials into a configuration, for other clients that are made of it, such as a `WsApiClient`."""
+        configuration.ssl_ca_cert, certificate, key = self.tls.paths if self.tls else (None, None, None)
+        if self.impersonation:
+            return  # such a client would not impersonate, and so have the rights of the real user
+        configuration.cert_file, configuration.key_file = certificate, key
+        configuration.api_key.pop("BearerToken", None)
+        if self.credentials.authorization:
+            configuration.api_key["BearerToken"] = self.credentials.authorization
+
+
+def _who(user: User) -> tuple[User, object]:
+    """Return the parts of a user that stay the same from one login to the next."""
+    secrets = ("token", "password", "client_certificate_data", "client_key_data", "auth_provider")
+    return replace(user, **dict.fromkeys(secrets)), subject_of(user.token or "")

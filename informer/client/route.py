@@ -1,0 +1,90 @@
+"""The way to a cluster: its address, and the proxy that a Go program would use for it.
+
+aiohttp's own search for a proxy (`trust_env`) also reads `~/.netrc`, whose passwords clash with a token, and knows neither networks
+nor ports in NO_PROXY.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from contextlib import suppress
+
+from yarl import URL
+
+from informer.client.config_error import config_error
+from informer.client.kubeconfig import Cluster
+
+_SCHEMES = ("http", "https")
+
+
+def find_server(cluster: Cluster) -> URL:
+    """Return the address of the API server."""
+    server = _parse(cluster.server or "")
+    if server is None or server.scheme not in _SCHEMES:
+        problem = "is not an http or https address" if cluster.server else "is not set"
+        raise cluster.error(f"server {problem}; write it as https://host:port")
+    return server
+
+
+def find_proxy(cluster: Cluster) -> URL | None:
+    """Return the cluster's `proxy-url`, or else the environment's proxy; None for a direct connection."""
+    server = find_server(cluster)
+    source, text = f"{cluster.title} in {cluster.file}: proxy-url", cluster.proxy_url
+    if not text:
+        source, text = _variable(f"{server.scheme}_proxy")
+        exemptions = _variable("no_proxy")[1].lower().split(",")
+        if not text or is_loopback(server) or any(_matches(server, one.strip()) for one in exemptions):
+            return None
+        text = text if "://" in text else f"http://{text}"
+    proxy = _parse(text)
+    if proxy is None:
+        raise config_error(f"{source} is not an address; write it as http://host:port")
+    if proxy.scheme not in _SCHEMES:
+        raise config_error(f"{source} is a {proxy.scheme} proxy, which aiohttp cannot use; name an http or https proxy")
+    return proxy
+
+
+def is_loopback(server: URL) -> bool:
+    """Return whether a server is on this machine."""
+    try:
+        return ipaddress.ip_address(server.raw_host or "").is_loopback
+    except ValueError:
+        return server.raw_host == "localhost"
+
+
+def _parse(text: str) -> URL | None:
+    with suppress(ValueError, IndexError):
+        url = URL(text)
+        if url.scheme and url.host and url.port != 0 and text.isprintable() and " " not in text:
+            url.host.encode("idna")  # as the resolver will
+            return url
+    return None
+
+
+def _variable(name: str) -> tuple[str, str]:
+    """Return the name and the value of a variable. In Go upper case comes first, in Python lower case."""
+    name = name.upper() if os.environ.get(name.upper()) else name
+    return name, os.environ.get(name, "")
+
+
+def _matches(server: URL, entry: str) -> bool:
+    """Return whether an entry of NO_PROXY covers the server."""
+    if entry == "*":
+        return True
+    if with_port := re.fullmatch(r"(\[.*\]|[^:]*):(\d+)", entry):
+        if with_port[2] != str(server.port):
+            return False
+        entry = with_port[1].strip("[]")
+    host = server.raw_host or ""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        if entry.startswith((".", "*.")):  # subdomains only
+            return host.endswith(entry.removeprefix("*"))
+        return bool(entry) and f".{host}".endswith(f".{entry}")
+    try:
+        return address in ipaddress.ip_network(entry, strict=False)
+    except ValueError:
+        return False

@@ -1,0 +1,135 @@
+"""From the certificates of a kubeconfig to an SSL context that accepts the servers that Go accepts."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import os
+import ssl
+import tempfile
+import weakref
+from pathlib import Path
+from typing import Any
+
+from attrs import field, frozen
+
+from informer.client.kubeconfig import Cluster, Entry
+
+
+@frozen
+class Pem:
+    """A certificate or a key.
+
+    Attributes:
+        entry: The cluster or the user that it belongs to.
+        name: Its field, for errors.
+        path: None unless it is in a file of its own.
+    """
+
+    entry: Entry = field(eq=False)
+    name: str
+    content: bytes = field(repr=False)
+    path: str | None = None
+
+
+def read_pem(entry: Entry, name: str, path: str | None, data: str | None) -> Pem | None:
+    """Return the content of the field `name`-data, or else of the file in the field `name`."""
+    if data:
+        try:
+            return Pem(entry, f"{name}-data", base64.b64decode("".join(data.split()), validate=True))
+        except ValueError:
+            raise entry.error(f"{name}-data is not base64; copy the whole value again", binascii.Error) from None
+    if not path:
+        return None
+    content, path = entry.read(name, path), entry.resolve(path)
+    return Pem(entry, name, content, path if Path(path).is_file() else None)
+
+
+def read_authority(cluster: Cluster) -> Pem | None:
+    """Return the certificates that the server's must be signed with; None for those of the system."""
+    return read_pem(cluster, "certificate-authority", cluster.certificate_authority, cluster.certificate_authority_data)
+
+
+class _Context(ssl.SSLContext):
+    """Applies `tls-server-name`, for which aiohttp before 3.9 has no argument."""
+
+    server_name: str | None = None
+
+    def wrap_bio(self, *args: Any, **named: Any) -> ssl.SSLObject:
+        if self.server_name:
+            named["server_hostname"] = self.server_name
+        return super().wrap_bio(*args, **named)
+
+
+class Tls:
+    """One set of certificates, ready for use.
+
+    Attributes:
+        pems: The authority, the client's certificate and its key.
+        paths: The same as files, which is all that `ssl` and a client's `Configuration` take.
+        context: For new connections.
+        close: Deletes those of the files that are temporary.
+    """
+
+    def __init__(self, cluster: Cluster, authority: Pem | None, certificate: Pem | None, key: Pem | None) -> None:
+        self.pems = (authority, certificate, key)
+        self._temporary: list[Path] = []
+        self.close = weakref.finalize(self, _delete, self._temporary)
+        # Not `create_default_context`: since Python 3.13 it demands key identifiers, which EKS clusters from before 2020 lack.
+        self.context = _Context(ssl.PROTOCOL_TLS_CLIENT)
+        self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Go, the authority need not be a root
+        try:
+            self.paths = [pem.path or self._write(pem) if pem else None for pem in self.pems]
+            self._verify_server(cluster, authority)
+            if certificate:
+                self._identify_client(certificate, key)
+        except BaseException:
+            self.close()
+            raise
+
+    def _verify_server(self, cluster: Cluster, authority: Pem | None) -> None:
+        if cluster.tls_server_name:
+            self.context.server_name = cluster.tls_server_name
+            try:
+                self.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
+            except (ValueError, TypeError, OSError):
+                raise cluster.error("tls-server-name is not a host name; correct the field") from None
+        if cluster.insecure_skip_tls_verify:
+            self.context.check_hostname = False
+            self.context.verify_mode = ssl.CERT_NONE
+        elif authority is None:
+            self.context.load_default_certs()
+        else:
+            try:
+                self.context.load_verify_locations(self.paths[0])
+            except OSError:
+                problem = f"{authority.name} holds no PEM certificate; get the cluster's again"
+                raise cluster.error(problem, ssl.SSLError) from None
+
+    def _identify_client(self, certificate: Pem, key: Pem | None) -> None:
+        try:
+            # Without a password OpenSSL would ask for one at the terminal, and stop the event loop.
+            self.context.load_cert_chain(str(self.paths[1]), self.paths[2], password=b"")
+        except OSError:
+            problem = f"{certificate.name} has no key; set client-key or client-key-data"
+            if key:
+                problem = (
+                    f"{certificate.name} and {key.name} are not a PEM certificate and its unencrypted key; replace both"
+                )
+            raise certificate.entry.error(problem, ssl.SSLError) from None
+
+    def _write(self, pem: Pem) -> str:
+        try:
+            descriptor, path = tempfile.mkstemp(prefix="informer-", suffix=".pem")
+            self._temporary.append(Path(path))
+            with os.fdopen(descriptor, "wb") as file:
+                file.write(pem.content)
+        except OSError as error:
+            problem = f"{pem.name} needs a temporary file: {error.strerror}; set TMPDIR to a writable folder"
+            raise pem.entry.error(problem, type(error)) from None
+        return path
+
+
+def _delete(paths: list[Path]) -> None:
+    for path in paths:
+        path.unlink(missing_ok=True)
