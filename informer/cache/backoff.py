@@ -6,6 +6,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable
+from contextlib import suppress
 
 from attrs import define, field
 
@@ -19,7 +20,7 @@ RETRY_AFTER_CAP = 300.0
 class Backoff:
     """Delays of 0.8 s doubling to 30 s, each plus a random 0-100 % of itself (client-go's figures).
 
-    One sequence serves LIST, WATCH and streaming lists. It starts again only once a watch has proved healthy:
+    One sequence serves LIST, WATCH and streaming lists. It starts again only once the server has proved healthy:
     client-go 0.36 and later start again in the middle of an outage, which doubles the requests.
 
     Attributes:
@@ -33,6 +34,7 @@ class Backoff:
     rng: Callable[[], float] = field(default=random.random, repr=False)
     _steps: int = field(default=0, init=False)
     _last: float = field(default=0.0, init=False)
+    _interrupted: asyncio.Event = field(factory=asyncio.Event, init=False, repr=False, eq=False)
 
     def next(self, retry_after: float | None = None) -> float:
         """The next delay in seconds; a Retry-After of the server is a floor under it."""
@@ -59,6 +61,20 @@ class Backoff:
         self._steps = 0
         self._last = 0.0
         return True
+
+    async def wait(self, seconds: float, *, at_least: float) -> None:
+        """Sleep for so many seconds; `interrupt` shortens them to `at_least`."""
+        self._interrupted.clear()
+        await asyncio.sleep(at_least)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds - at_least):
+                await self._interrupted.wait()
+
+    def interrupt(self) -> None:
+        """End `wait`, and start the sequence again: a server that has just started may refuse once more."""
+        self._steps = 0
+        self._last = 0.0
+        self._interrupted.set()
 
 
 @define

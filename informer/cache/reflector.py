@@ -191,6 +191,10 @@ class Reflector(Generic[T]):
         if watch is not None and asyncio.get_running_loop().time() - watch.last_heard >= silent_for:
             watch.interrupt()
 
+    def retry_now(self) -> None:
+        """End the current backoff, unless the server has asked for it: the caller knows that the server is back."""
+        self._backoff.interrupt()
+
     async def run(self) -> None:
         """Run until cancelled.
 
@@ -276,7 +280,7 @@ class Reflector(Generic[T]):
         self._connection.failed(error)
         self._failed_phase = self._phase
         self._log_failure(error, self._connection.failures, delay)
-        await asyncio.sleep(delay)
+        await self._backoff.wait(delay, at_least=_requested_delay(error, delay))
 
     def _log_failure(self, error: Exception, failures: int, delay: float) -> None:
         """Log the first failure and every tenth, since an hour of outage has about 80. In between, log one with another
@@ -538,6 +542,13 @@ def describe(error: BaseException, resource: Resource) -> str:
     except Exception:  # noqa: BLE001 - any `__str__` may raise, as that of a ClientResponseError without a request
         text = ""
     return f"{name}: {text}" if text else name
+
+
+def _requested_delay(error: Exception, delay: float) -> float:
+    """The part of a delay that the server has asked for: its Retry-After, or all of it after a 429 without one."""
+    if not isinstance(error, ApiError):
+        return 0.0
+    return min(delay, error.retry_after or (delay if error.status == 429 else 0.0))
 
 
 def _cause(error: Exception) -> tuple[object, ...]:
