@@ -8,44 +8,55 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
-# Kubernetes' own cluster-scoped resources, so that `Resource.parse("nodes.v1")` is right without asking a server.
-_CLUSTER_SCOPED = frozenset(
-    {
-        ("", "namespaces"),
-        ("", "nodes"),
-        ("", "persistentvolumes"),
-        ("admissionregistration.k8s.io", "mutatingadmissionpolicies"),
-        ("admissionregistration.k8s.io", "mutatingadmissionpolicybindings"),
-        ("admissionregistration.k8s.io", "mutatingwebhookconfigurations"),
-        ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
-        ("admissionregistration.k8s.io", "validatingadmissionpolicybindings"),
-        ("admissionregistration.k8s.io", "validatingwebhookconfigurations"),
-        ("apiextensions.k8s.io", "customresourcedefinitions"),
-        ("apiregistration.k8s.io", "apiservices"),
-        ("certificates.k8s.io", "certificatesigningrequests"),
-        ("certificates.k8s.io", "clustertrustbundles"),
-        ("flowcontrol.apiserver.k8s.io", "flowschemas"),
-        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations"),
-        ("networking.k8s.io", "ingressclasses"),
-        ("networking.k8s.io", "ipaddresses"),
-        ("networking.k8s.io", "servicecidrs"),
-        ("node.k8s.io", "runtimeclasses"),
-        ("rbac.authorization.k8s.io", "clusterrolebindings"),
-        ("rbac.authorization.k8s.io", "clusterroles"),
-        ("resource.k8s.io", "deviceclasses"),
-        ("resource.k8s.io", "resourceslices"),
-        ("scheduling.k8s.io", "priorityclasses"),
-        ("storage.k8s.io", "csidrivers"),
-        ("storage.k8s.io", "csinodes"),
-        ("storage.k8s.io", "storageclasses"),
-        ("storage.k8s.io", "volumeattachments"),
-        ("storage.k8s.io", "volumeattributesclasses"),
-        ("storagemigration.k8s.io", "storageversionmigrations"),
-    }
-)
+# Kubernetes' own kinds by API group, those of alpha and of removed versions too. A star marks the cluster-scoped ones.
+_BUILT_IN = {
+    "": "Binding *ComponentStatus ConfigMap Endpoints Event LimitRange *Namespace *Node *PersistentVolume "
+    "PersistentVolumeClaim Pod PodTemplate ReplicationController ResourceQuota Secret Service ServiceAccount",
+    "admissionregistration.k8s.io": "*MutatingAdmissionPolicy *MutatingAdmissionPolicyBinding *MutatingWebhookConfiguration "
+    "*ValidatingAdmissionPolicy *ValidatingAdmissionPolicyBinding *ValidatingWebhookConfiguration",
+    "apiextensions.k8s.io": "*CustomResourceDefinition",
+    "apiregistration.k8s.io": "*APIService",
+    "apps": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
+    "authentication.k8s.io": "*SelfSubjectReview *TokenReview",
+    "authorization.k8s.io": "LocalSubjectAccessReview *SelfSubjectAccessReview *SelfSubjectRulesReview *SubjectAccessReview",
+    "autoscaling": "HorizontalPodAutoscaler",
+    "batch": "CronJob Job",
+    "certificates.k8s.io": "*CertificateSigningRequest *ClusterTrustBundle PodCertificateRequest",
+    "coordination.k8s.io": "Lease LeaseCandidate",
+    "discovery.k8s.io": "EndpointSlice",
+    "events.k8s.io": "Event",
+    "extensions": "Ingress",
+    "flowcontrol.apiserver.k8s.io": "*FlowSchema *PriorityLevelConfiguration",
+    "internal.apiserver.k8s.io": "*StorageVersion",
+    "lifecycle.k8s.io": "Eviction EvictionRequest",
+    "networking.k8s.io": "*ClusterCIDR *IPAddress Ingress *IngressClass NetworkPolicy *ServiceCIDR",
+    "node.k8s.io": "*RuntimeClass",
+    "policy": "PodDisruptionBudget *PodSecurityPolicy",
+    "rbac.authorization.k8s.io": "*ClusterRole *ClusterRoleBinding Role RoleBinding",
+    "resource.k8s.io": "*DeviceClass *DeviceTaintRule ResourceClaim ResourceClaimTemplate *ResourceClass "
+    "*ResourcePoolStatusRequest *ResourceSlice",
+    "scheduling.k8s.io": "CompositePodGroup PodGroup *PriorityClass Workload",
+    "storage.k8s.io": "*CSIDriver *CSINode CSIStorageCapacity *StorageClass *VolumeAttachment *VolumeAttributesClass",
+    "storagemigration.k8s.io": "*StorageVersionMigration",
+}
 
 _LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?")
+
+
+def singular(plural: str) -> str:
+    """Return the singular by the rules of English: `policy`, `ingress`, `lease`."""
+    return re.sub(r"(?:(?<=ss|sh|ox)e|(?<=status)e)?s$", "", re.sub(r"ies$", "y", plural))
+
+
+def built_in_kind(resource: Resource) -> str:
+    """Return the kind of one of Kubernetes' own resources; empty for any other."""
+    return _table_entry(resource.group, resource.plural).removeprefix("*")
+
+
+def _table_entry(group: str, plural: str) -> str:
+    names = (singular(plural), plural)  # the kind Endpoints is a plural
+    return next((entry for entry in _BUILT_IN.get(group, "").split() if entry.removeprefix("*").lower() in names), "")
 
 
 def require_resource(value: object) -> None:
@@ -128,7 +139,7 @@ class Resource:
         if not plural or not _VERSION.fullmatch(version):
             msg = f"{text!r} does not name a resource; write plural.version.group, such as 'pods.v1' or 'deployments.v1.apps'"
             raise ValueError(msg)
-        return cls(group, version, plural, namespaced=(group, plural) not in _CLUSTER_SCOPED)
+        return cls(group, version, plural, namespaced=not _table_entry(group, plural).startswith("*"))
 
     def __str__(self) -> str:
         return ".".join(part for part in (self.plural, self.version, self.group) if part)

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
-from informer.resource import Resource
+from informer.resource import Resource, built_in_kind, singular
 from informer.selectors import compile_label_selector
 from informer.testing.apiserver import builtin
 from informer.testing.apiserver.history import History, Key
@@ -52,7 +52,7 @@ class FakeCluster:
         """Serve a resource, as installing its CRD does.
 
         Args:
-            resource: what to serve; give its `kind`, or it is guessed from the plural.
+            resource: what to serve; give the `kind` of a custom resource, or it is guessed from the plural.
             status: whether it has a status subresource; by default as its kind has it, and custom resources do.
             typed_items: whether items inside a LIST carry `kind` and `apiVersion`: custom resources' do, built-in kinds'
                 do not (kubernetes#3030).
@@ -61,7 +61,7 @@ class FakeCluster:
         path = _path(resource)
         if path in self._served:
             raise ValueError(f"{resource} is already served")
-        kind = resource.kind or resource.plural.removesuffix("s").capitalize()
+        kind = resource.kind or built_in_kind(resource) or singular(resource.plural).capitalize()
         if status is None:
             status = (builtin.built_in(resource) or builtin.BuiltIn()).status
         self._served[path] = Served(resource, self._history.table(), kind, status, typed_items, validate)

@@ -29,10 +29,11 @@ pytestmark = pytest.mark.real
 
 CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 EVENTS = Resource("", "v1", "events", kind="Event")
+SECRETS = Resource("", "v1", "secrets", kind="Secret")
 LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
 
 NOT_COMPARED = {"Audit-Id", "Server", "X-Kubernetes-Pf-Flowschema-Uid", "X-Kubernetes-Pf-Prioritylevel-Uid"}
-"""Headers that a server of 1.20 does not send yet, or one without priority and fairness."""
+"""Headers that differ from request to request, or that only a server with priority and fairness sends."""
 
 UID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 TIME = re.compile(r'(Timestamp|"time)": ?"[^"]+"')
@@ -120,14 +121,18 @@ class Side:
         if isinstance(body, dict):
             body = json.loads(json.dumps(body).replace('"here"', json.dumps(self.namespace)))
             if body.get("metadata", {}).get("resourceVersion") == "now":
-                found = json.loads((await self._send("GET", path, None, "")).body)
+                found = json.loads((await self.send("GET", path, None, "")).body)
                 body["metadata"]["resourceVersion"] = found["metadata"].get("resourceVersion", "1")
-        answer = await self._send(ask.method, path + ask.query, body, ask.content_type)
+        query = ask.query
+        if self.resource == CONFIG_MAPS and (ask.method, ask.name) == ("GET", "") and "fieldSelector" not in query:
+            # A controller puts this one into every namespace. It would also make a page look as if another followed.
+            query = f"?fieldSelector=metadata.name!%3Dkube-root-ca.crt&{query[1:].replace('limit=1', '')}"
+        answer = await self.send(ask.method, path + query, body, ask.content_type)
         return evolve(answer, body=same(self.versions.replaced(answer.body)))
 
     async def version(self, name: str) -> str:
         """The object's version now."""
-        answer = await self._send("GET", self.resource.path(self.namespace, name), None, "")
+        answer = await self.send("GET", self.resource.path(self.namespace, name), None, "")
         found: str = json.loads(answer.body)["metadata"]["resourceVersion"]
         return found
 
@@ -136,12 +141,12 @@ class Side:
         version = await self.version(name)
         async with asyncio.timeout(60):
             while True:
-                answer = await self._send("GET", self.resource.path(self.namespace) + "?resourceVersion=0", None, "")
+                answer = await self.send("GET", self.resource.path(self.namespace) + "?resourceVersion=0", None, "")
                 if [one["metadata"]["resourceVersion"] for one in json.loads(answer.body)["items"]] == [version]:
                     return
                 await asyncio.sleep(0.05)
 
-    async def _send(self, method: str, path: str, body: Any, content_type: str) -> Answer:
+    async def send(self, method: str, path: str, body: Any, content_type: str) -> Answer:
         answer = await self._begin(method, path, body, content_type)
         return Answer(answer.status, _compared(answer.headers), (await answer.read()).decode())
 
@@ -276,6 +281,12 @@ def asks(
         ),
         st.builds(lambda name: Ask("GET", name), names),
         st.builds(lambda name: Ask("DELETE", name), names),
+        st.builds(
+            # Dry, or the real garbage collector would take part.
+            lambda name, policy: Ask("DELETE", name, query=f"?dryRun=All&propagationPolicy={policy}"),
+            names,
+            st.sampled_from(["Orphan", "Foreground", "Background", "Other"]),
+        ),
         st.builds(lambda query: Ask("GET", query=query), queries),
     )
     if status:
@@ -333,6 +344,14 @@ def test_config_maps(core_kubeconfig: Path) -> None:
         {}, optional={"data": st.dictionaries(st.sampled_from(["z", "a", "m.x"]), texts, max_size=3)}
     )
     check(core_kubeconfig, CONFIG_MAPS, data)
+
+
+def test_secrets(core_kubeconfig: Path) -> None:
+    """When Secrets are written with `data` and `stringData`, both servers should store and own them alike."""
+    members = st.dictionaries(st.sampled_from(["z", "a"]), st.sampled_from(["YQ==", "Yg=="]), max_size=2)
+    check(
+        core_kubeconfig, SECRETS, st.fixed_dictionaries({}, optional={"data": members, "stringData": members}), count=30
+    )
 
 
 def test_leases(core_kubeconfig: Path) -> None:

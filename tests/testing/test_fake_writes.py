@@ -56,14 +56,14 @@ async def test_generated_names(server: FakeApiServer, http: Http):
         (b"{bad", 400, "BadRequest", "the object provided is unrecognized (must be of type Widget)"),
         (b"[]", 400, "BadRequest", "it is no JSON object"),
         ({"metadata": {"name": "b"}}, 400, "BadRequest", "must be of type Widget"),
-        (widget("b") | {"kind": "Gadget"}, 400, "BadRequest", "'Gadget'"),
+        (widget("b") | {"kind": "Gadget"}, 422, "Invalid", "must be Widget"),
         (widget(""), 422, "Invalid", "name or generateName is required"),
         (widget("a_B"), 422, "Invalid", 'metadata.name: Invalid value: "a_B"'),
         (widget("b", namespace="team-b"), 400, "BadRequest", "namespace of the provided object does not match"),
         (
             widget("b") | {"metadata": {"name": "b", "resourceVersion": "3"}},
-            400,
-            "BadRequest",
+            500,
+            None,
             "resourceVersion should not be set on objects to be created",
         ),
     ],
@@ -73,7 +73,7 @@ async def test_refused_creates(server: FakeApiServer, http: Http, body: object, 
     server.create(WIDGETS, widget("a"))
     before = server.resource_version
     got, answer = await http("POST", PATH, body)
-    assert (got, answer["kind"], answer["reason"], answer["code"]) == (status, "Status", reason, status)
+    assert (got, answer["kind"], answer.get("reason"), answer["code"]) == (status, "Status", reason, status)
     assert message in answer["message"]
     assert server.resource_version == before
 
@@ -364,7 +364,7 @@ async def test_wrong_methods(server: FakeApiServer, http: Http):
         ("POST", f"{PATH}/a"),
         ("PUT", PATH),
         ("PATCH", PATH),
-        ("POST", "/apis/example.test/v1/widgets"),
+        ("POST", "/api/v1/pods"),
     ):
         status, body = await http(method, path, widget("b"))
         assert (method, status, body["reason"]) == (method, 405, "MethodNotAllowed")
@@ -458,3 +458,58 @@ async def test_a_terminating_namespace(server: FakeApiServer, http: Http):
     status, body = await http("POST", PATH, widget("b"))
     assert (status, body["details"]["causes"][0]["reason"]) == (403, "NamespaceTerminating")
     assert (await http("PATCH", f"{PATH}/a", {"spec": {"n": 1}}, kind=MERGE))[0] == 200
+
+
+@pytest.mark.parametrize(
+    "meta",
+    [
+        {"labels": {"a": "https://example.test"}},
+        {"labels": {"a": "x" * 64}},
+        {"annotations": {"a b": ""}},
+        {"finalizers": ["a/b/c"]},
+        {"ownerReferences": [{"name": name, "controller": True} for name in "ab"]},
+    ],
+)
+async def test_malformed_metadata(server: FakeApiServer, http: Http, meta: dict):
+    """When metadata is malformed, it should be refused to a client and to the test alike."""
+    pod = {"metadata": {"name": "p", **meta}}
+    assert (await http("POST", PODS.path("default"), pod))[0] == 422
+    with pytest.raises(StatusError, match=f"422 .*metadata.{min(meta)}"):
+        server.create(PODS, pod)
+
+
+@pytest.mark.parametrize(
+    ("meta", "status"),
+    [
+        ({"finalizers": ["hold"]}, 422),
+        ({"ownerReferences": [{"kind": "DaemonSet", "controller": True}]}, 422),
+        ({"annotations": {"a": "x" * 300_000}}, 422),
+        ({"labels": {"a": 1}}, 400),
+    ],
+)
+async def test_what_only_a_test_may_store(server: FakeApiServer, http: Http, meta: dict, status: int):
+    """When a test stores abbreviated or broken metadata, a client should be able to patch that object, but not to create it."""
+    pod = {"metadata": {"name": "p", **meta}}
+    assert (await http("POST", PODS.path("default"), pod))[0] == status
+    server.create(PODS, pod)
+    patch = {"metadata": {"labels": {"b": "c"}}}
+    assert (await http("PATCH", PODS.path("default", "p"), patch, kind=MERGE))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "namespace"),
+    [
+        ("configmaps.v1", "ConfigMap", "default"),
+        ("endpoints.v1", "Endpoints", "default"),
+        ("networkpolicies.v1.networking.k8s.io", "NetworkPolicy", "default"),
+        ("devicetaintrules.v1.resource.k8s.io", "DeviceTaintRule", None),
+        ("nodes.v1.example.test", "Node", "default"),
+        ("policies.v1.example.test", "Policy", "default"),
+        ("databases.v1.example.test", "Database", "default"),
+    ],
+)
+def test_kinds_and_scopes(name: str, kind: str, namespace: str | None):
+    """When a resource is given by its name alone, it should have Kubernetes' kind and scope, or else its singular."""
+    resource = Resource.parse(name)
+    made = FakeCluster([resource]).create(resource, {"metadata": {"name": "a"}})
+    assert (made["kind"], made["metadata"].get("namespace")) == (kind, namespace)

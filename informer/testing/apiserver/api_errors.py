@@ -8,6 +8,8 @@ from typing import Any
 from informer.resource import Resource
 
 Json = Mapping[str, Any]
+Cause = tuple[str, str, str]
+"""One finding of validation: field path, sort of error such as `Forbidden`, text."""
 
 NO_SUCH_RESOURCE = "the server could not find the requested resource"
 _MODIFIED = "the object has been modified; please apply your changes to the latest version and try again"
@@ -116,8 +118,13 @@ def bad_request(message: str) -> StatusError:
     return StatusError(400, "BadRequest", message)
 
 
-def invalid(resource: Resource, name: str, kind: str, faults: Sequence[tuple[str, str, str]]) -> StatusError:
-    """422: validation failed. Each fault is (field path, kind of fault such as `Forbidden`, text)."""
+def no_name(name: str) -> StatusError:
+    """400: the name stands in the URL alone."""
+    return bad_request(f"the name of the object ({name} based on URL) was undeterminable: name must be provided")
+
+
+def invalid(resource: Resource, name: str, kind: str, faults: Sequence[Cause]) -> StatusError:
+    """422: validation failed."""
     said = [f"{path}: {fault}: {text}" for path, fault, text in faults]
     text = said[0] if len(said) == 1 else f"[{', '.join(said)}]"
     message = f'{group_kind(resource, kind)} "{name}" is invalid: {text}'
@@ -139,24 +146,20 @@ def null_object(resource: Resource, name: str, kind: str, field: str) -> StatusE
 _FAULTS = {
     "Forbidden": "FieldValueForbidden",
     "Required value": "FieldValueRequired",
+    "Too long": "FieldValueTooLong",
     "Unsupported value": "FieldValueNotSupported",
 }
 _OPTIONS = Resource("meta.k8s.io", "v1", "options")
 
 
-def invalid_options(faults: Sequence[tuple[str, str, str]]) -> StatusError:
+def invalid_options(faults: Sequence[Cause]) -> StatusError:
     """422: query parameters that exclude each other."""
     return invalid(_OPTIONS, "", "ListOptions", faults)
 
 
-def invalid_patch_option(name: str, fault: str, text: str) -> StatusError:
-    """422: a query parameter that this kind of patch needs, or must not have."""
-    return invalid(_OPTIONS, "", "PatchOptions", [(name, fault, text)])
-
-
-def invalid_propagation(fault: str, text: str) -> StatusError:
-    """422: a DELETE with a `propagationPolicy` that it cannot have."""
-    return invalid(_OPTIONS, "", "DeleteOptions", [("propagationPolicy", fault, text)])
+def invalid_option(verb: str, name: str, fault: str, text: str) -> StatusError:
+    """422: an option that a write needs, or cannot have."""
+    return invalid(_OPTIONS, "", f"{verb.capitalize()}Options", [(name, fault, text)])
 
 
 def namespace_terminating(resource: Resource, name: str, namespace: str) -> StatusError:

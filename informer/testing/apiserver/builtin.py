@@ -10,7 +10,8 @@ from typing import Any, Final, TypeAlias
 
 from attrs import evolve, frozen
 
-from informer.resource import Resource
+from informer.resource import Resource, built_in_kind
+from informer.testing.apiserver.metadata import DNS_LABEL, PATH_SEGMENT, SERVICE_NAME, SUBDOMAIN, Syntax
 
 Object: TypeAlias = dict[str, Any]
 
@@ -32,6 +33,8 @@ class BuiltIn:
         put_creates: a PUT creates an object that does not exist.
         delete_returns_object: a DELETE is answered with the object, not with a Status.
         collected: a DELETE's `propagationPolicy` counts.
+        names: the names that its objects may have.
+        finalizers_need_domain: a finalizer such as `cleanup` is refused.
         selectable: the fields for `fieldSelector`, besides name and namespace.
         decode: brings an object into the form in which it is stored; raises `DecodeError`.
         validate: yields (field path, what is wrong) for an object that could be decoded.
@@ -43,6 +46,8 @@ class BuiltIn:
     put_creates: bool = False
     delete_returns_object: bool = False
     collected: bool = True
+    names: Syntax = SUBDOMAIN
+    finalizers_need_domain: bool = True
     selectable: Set[str] = frozenset()
     decode: Callable[[Object], None] = lambda _obj: None
     validate: Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]] = lambda _obj: ()
@@ -50,7 +55,7 @@ class BuiltIn:
 
 def built_in(resource: Resource) -> BuiltIn | None:
     """The rules of a built-in kind, None for a custom resource. Kinds that are not in the table have the most common ones."""
-    if "." in resource.group and not resource.group.endswith(".k8s.io"):
+    if "." in resource.group and not built_in_kind(resource):
         return None
     return _KINDS.get((resource.group, resource.plural), BuiltIn())
 
@@ -148,16 +153,18 @@ _EVENT_FIELDS: Final = frozenset(
         *("reason", "reportingComponent", "source", "type"),
     }
 )
-_RBAC: Final = BuiltIn(status=False, put_creates=True)
+_RBAC: Final = BuiltIn(names=PATH_SEGMENT, status=False, put_creates=True)
 _EVENTS: Final = BuiltIn(status=False, put_creates=True, collected=False, selectable=_EVENT_FIELDS)
-_CORE_EVENTS: Final = evolve(_EVENTS, decode=_decode_event, validate=_validate_event)
+_CORE_EVENTS: Final = evolve(
+    _EVENTS, names=PATH_SEGMENT, finalizers_need_domain=False, decode=_decode_event, validate=_validate_event
+)
 _WORKLOAD: Final = BuiltIn(generation=True)
 
 _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "configmaps"): BuiltIn(status=False),
     ("", "endpoints"): BuiltIn(status=False, put_creates=True),
     ("", "events"): _CORE_EVENTS,
-    ("", "namespaces"): BuiltIn(delete_returns_object=True, selectable={"status.phase"}),
+    ("", "namespaces"): BuiltIn(names=DNS_LABEL, delete_returns_object=True, selectable={"status.phase"}),
     ("", "nodes"): BuiltIn(selectable={"spec.unschedulable"}),
     ("", "persistentvolumeclaims"): BuiltIn(delete_returns_object=True),
     ("", "persistentvolumes"): BuiltIn(delete_returns_object=True),
@@ -167,22 +174,29 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),
     ("", "serviceaccounts"): BuiltIn(delete_returns_object=True, status=False),
     ("", "services"): BuiltIn(
-        delete_returns_object=True, needs_version=True, selectable={"spec.clusterIP", "spec.type"}
+        names=SERVICE_NAME, delete_returns_object=True, needs_version=True, selectable={"spec.clusterIP", "spec.type"}
     ),
     ("apps", "daemonsets"): _WORKLOAD,
     ("apps", "deployments"): _WORKLOAD,
     ("apps", "replicasets"): BuiltIn(generation=True, selectable={"status.replicas"}),
-    ("apps", "statefulsets"): _WORKLOAD,
+    ("apps", "statefulsets"): evolve(_WORKLOAD, names=DNS_LABEL),
     ("batch", "cronjobs"): _WORKLOAD,
     ("batch", "jobs"): BuiltIn(generation=True, selectable={"status.successful"}),
     ("coordination.k8s.io", "leases"): BuiltIn(
-        status=False, needs_version=True, put_creates=True, decode=_decode_lease, validate=_validate_lease
+        status=False,
+        needs_version=True,
+        put_creates=True,
+        finalizers_need_domain=False,
+        decode=_decode_lease,
+        validate=_validate_lease,
     ),
     ("discovery.k8s.io", "endpointslices"): BuiltIn(status=False, generation=True),
     ("events.k8s.io", "events"): _EVENTS,
     ("networking.k8s.io", "ingresses"): _WORKLOAD,
     ("networking.k8s.io", "networkpolicies"): BuiltIn(status=False, generation=True),
-    ("policy", "poddisruptionbudgets"): BuiltIn(generation=True, needs_version=True),
+    ("policy", "poddisruptionbudgets"): BuiltIn(
+        names=PATH_SEGMENT, finalizers_need_domain=False, generation=True, needs_version=True
+    ),
     ("rbac.authorization.k8s.io", "clusterrolebindings"): _RBAC,
     ("rbac.authorization.k8s.io", "clusterroles"): _RBAC,
     ("rbac.authorization.k8s.io", "rolebindings"): _RBAC,

@@ -11,7 +11,7 @@ _ESCAPED: Final = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))
 _LINE_ENDS: Final = (("\u2028".encode(), rb"\u2028"), ("\u2029".encode(), rb"\u2029"))
 
 # The order of members in Go's ObjectMeta.
-_METADATA: Final = (
+METADATA_MEMBERS: Final = (
     "name",
     "generateName",
     "namespace",
@@ -65,7 +65,7 @@ def encode_built_in(obj: Mapping[str, Any]) -> bytes:
     here, stay in the order in which they came.
     """
     metadata = obj["metadata"]
-    ordered = {name: metadata[name] for name in _METADATA if name in metadata}
+    ordered = {name: metadata[name] for name in METADATA_MEMBERS if name in metadata}
     body = {"metadata": _sort_maps(ordered | metadata), **{name: obj[name] for name in obj if name not in _NOT_CONTENT}}
     return encode(_sort_maps(body))
 

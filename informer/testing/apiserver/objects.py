@@ -16,8 +16,8 @@ from typing import Any, Final, Literal, TypeAlias
 from attrs import Factory, define, field, frozen
 
 from informer.resource import Resource
-from informer.testing.apiserver import api_errors, encoding, patches
-from informer.testing.apiserver.api_errors import StatusError
+from informer.testing.apiserver import api_errors, encoding, metadata, patches
+from informer.testing.apiserver.api_errors import Cause, StatusError
 from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in
 from informer.testing.apiserver.history import History, Key, Stored, Table
 from informer.testing.apiserver.managed_fields import BEFORE_FIRST_APPLY, Conflict, Manager, Ownership
@@ -28,13 +28,6 @@ Propagation: TypeAlias = Literal["Foreground", "Background", "Orphan"]
 Validator: TypeAlias = Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]]
 """Checks a new state of an object; yields (field path, what is wrong with it)."""
 
-_NAME: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-_ROLE_NAME: Final = re.compile(r"(?!\.{1,2}\Z)[^/%]+")
-_BAD_NAME: Final = (
-    "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end "
-    "with an alphanumeric character (e.g. 'example.com', regex used for validation is "
-    r"'[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')"
-)
 _EMPTY: Final[tuple[Any, ...]] = ("", [], {}, None)
 """The values that Go leaves out of metadata."""
 _COLLECTOR_FINALIZERS: Final = {"Orphan": "orphan", "Foreground": "foregroundDeletion"}
@@ -103,8 +96,8 @@ class Served:
 
     def stored(self, key: Key, version: int, obj: Mapping[str, Any]) -> Stored:
         """An object with this version, as bytes; 0 for one that was never stored."""
-        metadata = obj["metadata"] | {"resourceVersion": str(version or "")}
-        obj = {**obj, "metadata": {name: value for name, value in metadata.items() if value not in _EMPTY}}
+        meta = obj["metadata"] | {"resourceVersion": str(version or "")}
+        obj = {**obj, "metadata": {name: value for name, value in meta.items() if value not in _EMPTY}}
         if self.built_in is None:
             whole = encoding.encode_custom(self.api_version, self.kind, obj)
             item = whole
@@ -113,9 +106,9 @@ class Served:
             whole = encoding.encode({"kind": self.kind, "apiVersion": self.api_version})[:-1] + b"," + item[1:]
         return Stored(key, version, whole if self.typed_items else item, whole)
 
-    def list_body(self, metadata: Mapping[str, Any], items: Iterable[bytes]) -> bytes:
+    def list_body(self, meta: Mapping[str, Any], items: Iterable[bytes]) -> bytes:
         """A LIST. Its items are followed by `kind` and `metadata` for custom resources, and preceded by them for other kinds."""
-        head = {"kind": f"{self.kind}List", "apiVersion": self.api_version, "metadata": metadata}
+        head = {"kind": f"{self.kind}List", "apiVersion": self.api_version, "metadata": meta}
         joined = b'"items":[' + b",".join(items) + b"]"
         if self.built_in is not None:
             return encoding.encode(head)[:-1] + b"," + joined + b"}"
@@ -124,12 +117,12 @@ class Served:
 
     def bookmark(self, version: int, *, marked: bool = False) -> bytes:
         """The object of a BOOKMARK event; `marked` says that the initial events end here."""
-        metadata: dict[str, Any] = {"resourceVersion": str(version)}
+        meta: dict[str, Any] = {"resourceVersion": str(version)}
         if marked:
-            metadata["annotations"] = {"k8s.io/initial-events-end": "true"}
+            meta["annotations"] = {"k8s.io/initial-events-end": "true"}
         if self.built_in is None:
-            return encoding.encode_custom(self.api_version, self.kind, {"metadata": metadata})
-        return encoding.encode({"kind": self.kind, "apiVersion": self.api_version, "metadata": metadata})
+            return encoding.encode_custom(self.api_version, self.kind, {"metadata": meta})
+        return encoding.encode({"kind": self.kind, "apiVersion": self.api_version, "metadata": meta})
 
 
 @frozen(kw_only=True)
@@ -172,15 +165,19 @@ class Objects:
     ) -> Stored:
         """POST. A status given by an HTTP client is dropped, as for every kind with a status subresource."""
         new = encoding.copy(dict(obj))
-        meta = new["metadata"] = dict(new.get("metadata") or {})
+        meta = new["metadata"] = _metadata(new, options)
         name = meta.get("name") or ""
         if not options.direct and self._is_terminating(namespace):
             raise api_errors.namespace_terminating(served.resource, name or meta.get("generateName", ""), namespace)
         if not name and meta.get("generateName"):
-            name = meta["generateName"] + "".join(self.random.choices("bcdfghjklmnpqrstvwxz2456789", k=5))
+            name = meta["generateName"][:58] + "".join(self.random.choices("bcdfghjklmnpqrstvwxz2456789", k=5))
         self._check_new(served, namespace, name, meta)
+        self._check_kind(served, name, new, options)
         if served.has_status and not options.direct:
             new.pop("status", None)
+        if not options.direct:
+            for member in _SERVER_SET:
+                meta.pop(member, None)
         meta["name"] = name
         if namespace:
             meta["namespace"] = namespace
@@ -189,7 +186,7 @@ class Objects:
         if served.counts_generations:
             meta["generation"] = 1
         self._decode(served, new)
-        self._validate(served, name, new)
+        self._validate(served, name, {}, new, options)
         if (namespace, name) in served.table.objects:
             raise api_errors.already_exists(served.resource, name)
         if options.manager and not applied:
@@ -216,12 +213,12 @@ class Objects:
     def _update(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
         old = served.get(key)
         before = old.copy()
+        if old.metadata.get("name") and not (obj.get("metadata") or {}).get("name"):
+            raise api_errors.no_name(key[1])
         self._check_update(served, old, obj.get("metadata") or {}, options)
+        self._check_kind(served, key[1], obj, options)
         new = self._replaced(served, before, obj, options)
-        self._decode(served, new)
-        self._carry_over(served, before, new)
-        self._check_finalizers(served, key[1], before, new)
-        self._check_immutable(served, key[1], before, new)
+        self._prepare_update(served, key[1], before, new)
         entries = _managed_fields(before, new, options)
         new["metadata"]["managedFields"] = entries
         if _content(served, new) == _content(served, before):
@@ -245,6 +242,10 @@ class Objects:
                 raise StatusError(422, "Invalid", message, details={}) from None
         else:
             after = patches.merge_patch(before, patch)
+        if not options.direct and not metadata.type_error(before.get("metadata")):
+            error = metadata.type_error(after.get("metadata") if isinstance(after, dict) else [])
+            if error:
+                raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
         return self._update(served, key, after, options)
 
     def apply(
@@ -252,7 +253,7 @@ class Objects:
     ) -> tuple[bool, Stored]:
         """Server-side apply; the first value says whether it created the object."""
         config: Object = encoding.copy(body)
-        meta = config.setdefault("metadata", {})
+        meta = config["metadata"] = config.get("metadata") or {}
         if meta.get("managedFields"):
             raise api_errors.bad_request("metadata.managedFields must be nil")
         self.check_key(key, meta)
@@ -260,13 +261,15 @@ class Objects:
         if key not in served.table.objects:
             if options.subresource:
                 raise api_errors.not_found(served.resource, key[1])
+            if not meta.get("name"):
+                raise api_errors.no_name(key[1])
             if uid := meta.get("uid"):
                 why = f"uid mismatch: the provided object specified uid {uid}, and no existing object was found"
                 raise api_errors.conflict(served.resource, key[1], why)
             meta.pop("resourceVersion", None)
             owners = Ownership(built_in=served.built_in is not None)
             owners.apply({}, config, manager, now, force=force)
-            meta |= {"name": key[1], "managedFields": owners.entries()}
+            meta["managedFields"] = owners.entries()
             return True, self.create(served, key[0], config, options, applied=True)
         old = served.get(key)
         before = old.copy()
@@ -287,10 +290,7 @@ class Objects:
             if served.built_in is None and name in merged and merged[name] is None:
                 raise api_errors.null_object(served.resource, key[1], served.kind, name)
         new = self._replaced(served, before, merged, options)
-        self._decode(served, new)
-        self._carry_over(served, before, new)
-        self._check_finalizers(served, key[1], before, new)
-        self._check_immutable(served, key[1], before, new)
+        self._prepare_update(served, key[1], before, new)
         new["metadata"]["managedFields"] = owners.entries()
         if _content(served, new) == _content(served, before):
             return False, old
@@ -303,14 +303,20 @@ class Objects:
             status = {"status": encoding.copy(obj["status"])} if obj.get("status") is not None else {}
             rest = {name: value for name, value in before.items() if name != "status"}
             return {**rest, "metadata": dict(before["metadata"]), **status}
-        new: Object = encoding.copy({**obj, "metadata": dict(obj.get("metadata") or {})})
+        new: Object = encoding.copy({**obj, "metadata": _metadata(obj, options)})
         if served.has_status and not options.direct:
             new.pop("status", None)
             new |= {"status": before["status"]} if "status" in before else {}
         return new
 
+    def _prepare_update(self, served: Served, name: str, before: Object, new: Object) -> None:
+        self._decode(served, new)
+        self._carry_over(served, before, new)
+        self._check_finalizers(served, name, before, new)
+        self._check_immutable(served, name, before, new)
+
     def _replace(self, served: Served, key: Key, new: Object, options: WriteOptions) -> Stored:
-        self._validate(served, key[1], new)
+        self._validate(served, key[1], served.get(key).metadata, new, options)
         if new["metadata"].get("deletionTimestamp") and not new["metadata"].get("finalizers"):
             return self._remove(served, key, new, dry_run=options.dry_run)
         return self._put(served, key, new, dry_run=options.dry_run)
@@ -394,16 +400,20 @@ class Objects:
         if not name:
             fault = ("metadata.name", "Required value", "name or generateName is required")
             raise api_errors.invalid(served.resource, "", served.kind, [fault])
-        # Roles and their bindings are called `system:node` and worse.
-        allowed = _ROLE_NAME if served.resource.group == "rbac.authorization.k8s.io" else _NAME
-        if not allowed.fullmatch(name) or len(name) > 253:
-            fault = ("metadata.name", "Invalid value", f"{json.dumps(name)}: {_BAD_NAME}")
-            raise api_errors.invalid(served.resource, name, served.kind, [fault])
         if meta.get("resourceVersion"):
-            raise api_errors.bad_request("resourceVersion should not be set on objects to be created")
-        if meta.get("namespace", namespace) != namespace:
+            raise StatusError(500, "", "resourceVersion should not be set on objects to be created")
+        if namespace and (meta.get("namespace") or namespace) != namespace:
             message = "the namespace of the provided object does not match the namespace sent on the request"
             raise api_errors.bad_request(message)
+
+    @staticmethod
+    def _check_kind(served: Served, name: str, obj: Mapping[str, Any], options: WriteOptions) -> None:
+        if options.direct:
+            return  # a test may use one object for several resources
+        for member, value in (("kind", served.kind), ("apiVersion", served.api_version)):
+            if (obj.get(member) or value) != value:
+                fault = (member, "Invalid value", f"{json.dumps(obj[member])}: must be {value}")
+                raise api_errors.invalid(served.resource, name, served.kind, [fault])
 
     @staticmethod
     def check_key(key: Key, meta: Mapping[str, Any]) -> None:
@@ -412,7 +422,7 @@ class Objects:
             ("namespace", key[0], "namespace on the request"),
             ("name", key[1], "name on the URL"),
         ):
-            if (given := meta.get(what) or wanted) != wanted:
+            if wanted and (given := meta.get(what) or wanted) != wanted:
                 message = f"the {what} of the object ({given}) does not match the {url} ({wanted})"
                 raise api_errors.bad_request(message)
 
@@ -422,9 +432,11 @@ class Objects:
             raise api_errors.conflict(served.resource, old.key[1])
         if options.subresource and served.built_in is None:
             return  # the status of a custom resource is written without a look at the rest, uid included
-        if meta.get("uid") and meta["uid"] != old.metadata.get("uid"):
-            fault = ("metadata.uid", "Invalid value", f"{json.dumps(meta['uid'])}: field is immutable")
-            raise api_errors.invalid(served.resource, old.key[1], served.kind, [fault])
+        alive = not options.direct and not old.metadata.get("deletionTimestamp")
+        for member in ("uid", "deletionTimestamp") if alive else ("uid",):
+            if meta.get(member) and meta[member] != old.metadata.get(member):
+                fault = metadata.invalid(member, meta[member], "field is immutable")
+                raise api_errors.invalid(served.resource, old.key[1], served.kind, [fault])
 
     @staticmethod
     def _check_preconditions(served: Served, old: Stored, preconditions: Mapping[str, str]) -> None:
@@ -480,11 +492,33 @@ class Objects:
                 raise api_errors.bad_request(text) from None
 
     @staticmethod
-    def _validate(served: Served, name: str, new: Object) -> None:
+    def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:
+        # What a test has stored stays writable: only new errors count.
+        known = _metadata_errors(served, old_meta, options)
+        causes = [cause for cause in _metadata_errors(served, new["metadata"], options) if cause not in known]
         found = [*(served.built_in.validate(new) if served.built_in else ())]
         found += served.validate(new) if served.validate else ()
-        if faults := [(path, "Invalid value", text) for path, text in found]:
+        if faults := causes + [(path, "Invalid value", text) for path, text in found]:
             raise api_errors.invalid(served.resource, name, served.kind, faults)
+
+
+def _metadata(obj: Mapping[str, Any], options: WriteOptions) -> Object:
+    meta = obj.get("metadata") or {}
+    return dict(meta) if options.direct else metadata.decoded(meta)
+
+
+def _metadata_errors(served: Served, meta: Mapping[str, Any], options: WriteOptions) -> list[Cause]:
+    rules, name = served.built_in or BuiltIn(finalizers_need_domain=False), str(meta.get("name", ""))
+    causes = [metadata.invalid("name", name, error) for error in rules.names.errors(name)]
+    if metadata.type_error(meta):
+        return causes  # a test has broken it on purpose; a client does not get this far
+    if prefix := meta.get("generateName"):
+        whole = re.sub(r".-$", "a", prefix)
+        causes += [metadata.invalid("generateName", prefix, error) for error in rules.names.errors(whole)]
+    causes += metadata.malformed(meta)
+    if not options.direct:
+        causes += metadata.for_clients(meta, finalizers_need_domain=rules.finalizers_need_domain)
+    return causes
 
 
 def _spec(obj: Object) -> Object:
@@ -496,7 +530,7 @@ def _managed_fields(before: Object, new: Object, options: WriteOptions) -> list[
     given = new["metadata"].get("managedFields")
     if given == [{}]:
         return []
-    if options.subresource or not given:
+    if options.subresource or not given or not all("operation" in entry for entry in given):
         return before["metadata"].get("managedFields") or []
     return list(given)
 

@@ -56,6 +56,12 @@ class Router:
         served = self.served.get((request.group, request.version, request.plural))
         if served is None or (request.namespace and not served.resource.namespaced):
             raise api_errors.no_such_resource()
+        if served.resource.namespaced and not request.namespace and request.verb not in ("list", "watch"):
+            raise (
+                api_errors.method_not_allowed()
+                if served.built_in and not request.name
+                else api_errors.no_such_resource()
+            )
         if any(denial(request) for denial in self.denials):
             raise api_errors.forbidden(
                 served.resource, request.name, request.verb, request.namespace, USER, request.subresource

@@ -8,9 +8,10 @@ from typing import Any, get_args
 
 from attrs import define
 
-from informer.testing.apiserver import api_errors
+from informer.codec import kube_yaml
+from informer.testing.apiserver import api_errors, metadata
 from informer.testing.apiserver.api_errors import StatusError
-from informer.testing.apiserver.encoding import copy, decode, encode
+from informer.testing.apiserver.encoding import decode, encode
 from informer.testing.apiserver.exchange import Exchange
 from informer.testing.apiserver.history import Key, Stored
 from informer.testing.apiserver.lists import list_page, selection
@@ -55,8 +56,6 @@ class Verbs:
 
     def _create(self, request: RecordedRequest, served: Served) -> bytes:
         obj = _object(request, served)
-        if served.resource.namespaced and not request.namespace:
-            raise api_errors.method_not_allowed()
         return self.objects.create(served, request.namespace, obj, _options(request)).whole
 
     def _update(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
@@ -76,7 +75,7 @@ class Verbs:
         if kind == _APPLY:
             return self._apply(request, served)
         if request.flag("force"):
-            raise api_errors.invalid_patch_option("force", "Forbidden", "may not be specified for non-apply patch")
+            raise api_errors.invalid_option("patch", "force", "Forbidden", "may not be specified for non-apply patch")
         if kind not in _PATCHES and not (kind == _STRATEGIC and served.built_in):
             accepted = ", ".join((*_PATCHES, *([_STRATEGIC] if served.built_in else []), _APPLY))
             message = f"the body of the request was in an unknown format - accepted media types include: {accepted}"
@@ -91,7 +90,7 @@ class Verbs:
 
     def _apply(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
         if not request.query.get("fieldManager"):
-            raise api_errors.invalid_patch_option("fieldManager", "Required value", "is required for apply patch")
+            raise api_errors.invalid_option("patch", "fieldManager", "Required value", "is required for apply patch")
         key = (request.namespace, request.name)
         if request.subresource:
             served.get(key)
@@ -103,6 +102,8 @@ class Verbs:
             raise api_errors.bad_request(
                 f"invalid object type: the body must be a {served.kind} of {served.api_version}"
             )
+        if error := metadata.apply_error(config.get("metadata") or {}):
+            raise StatusError(500, "", f"failed to create typed patch object: {error}")
         created, stored = self.objects.apply(served, key, config, _options(request), force=request.flag("force"))
         return (201 if created else 200), stored.whole
 
@@ -134,14 +135,16 @@ class Verbs:
         return page
 
 
-def _dry_run(request: RecordedRequest) -> bool:
-    return request.query.get("dryRun") == "All"
-
-
 def _options(request: RecordedRequest) -> WriteOptions:
-    agent = request.headers.get("user-agent", "").partition("/")[0]
+    agent = request.headers.get("user-agent", "").partition("/")[0][:128]
     manager = request.query.get("fieldManager") or agent or "unknown"
-    return WriteOptions(manager=manager, subresource=request.subresource, dry_run=_dry_run(request))
+    if len(manager.encode()) > 128:
+        raise api_errors.invalid_option(request.verb, "fieldManager", "Too long", "may not be more than 128 bytes")
+    if not manager.isprintable():
+        raise api_errors.invalid_option(request.verb, "fieldManager", "Invalid value", "invalid character")
+    if (dry_run := request.query.get("dryRun")) not in (None, "All"):
+        raise api_errors.invalid_option(request.verb, "dryRun", "Unsupported value", 'supported values: "All"')
+    return WriteOptions(manager=manager, subresource=request.subresource, dry_run=bool(dry_run))
 
 
 def _yaml(body: bytes) -> Any:
@@ -150,13 +153,8 @@ def _yaml(body: bytes) -> Any:
         text = "error converting YAML to JSON: yaml: found invalid Unicode character escape code"
         raise api_errors.bad_request(f"error decoding YAML: {text}")
     try:
-        return decode(body)
-    except ValueError:
-        import yaml  # noqa: PLC0415  # slow to import; it comes with the client
-
-    try:
-        return copy(yaml.safe_load(body))
-    except (yaml.YAMLError, TypeError) as error:
+        return kube_yaml.load(body)
+    except ValueError as error:
         raise api_errors.bad_request(f"error decoding YAML: error converting YAML to JSON: {error}") from None
 
 
@@ -172,11 +170,14 @@ def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
     obj = _json(request.body, f"{problem}: couldn't get version/kind; json parse error")
     if not isinstance(obj, dict):
         raise api_errors.bad_request(f"{problem}: it is no JSON object")
-    found = (obj.get("kind"), obj.get("apiVersion"))
-    if found != (served.kind, served.api_version) and not (served.built_in and found == (None, None)):
-        raise api_errors.bad_request(
-            f"{problem}: it says kind {found[0]!r} and apiVersion {found[1]!r}, not {served.kind!r} and {served.api_version!r}"
-        )
+    expected = {"kind": served.kind, "apiVersion": served.api_version}
+    for name, value in expected.items():
+        found = obj.get(name)
+        # A built-in kind may leave both out. For a custom resource, another kind is a matter of validation.
+        if found != value and (found if served.built_in else name != "kind" or not found):
+            raise api_errors.bad_request(f"{problem}: its {name} is {found!r}, not {value!r}")
+    if error := metadata.type_error(obj.get("metadata")):
+        raise api_errors.bad_request(f"{problem}: {error}")
     return obj
 
 
@@ -196,9 +197,9 @@ def _propagation(options: Mapping[str, Any]) -> Propagation | None:
     if (orphan := options.get("orphanDependents")) is not None:
         if policy is not None:
             text = f'"{policy}": orphanDependents and deletionPropagation cannot be both set'
-            raise api_errors.invalid_propagation("Invalid value", text)
+            raise api_errors.invalid_option("delete", "propagationPolicy", "Invalid value", text)
         return "Orphan" if orphan else "Background"
     if policy not in (None, *get_args(Propagation)):
         text = f'"{policy}": supported values: "Foreground", "Background", "Orphan", "nil"'
-        raise api_errors.invalid_propagation("Unsupported value", text)
+        raise api_errors.invalid_option("delete", "propagationPolicy", "Unsupported value", text)
     return policy
