@@ -80,4 +80,4 @@ class Plugin:
     @property
     def calls(self) -> list[Any]:
         """The KUBERNETES_EXEC_INFO of each call."""
-        return [json.loads(line) for line in (self.folder / "calls").read_text().splitlines()]
+        return [json.loads(line) for line in (self.folder / "calls").read_text().splitlines() if line]

@@ -49,7 +49,7 @@ class Server:
     async def handle(self, asked: web.BaseRequest) -> web.StreamResponse:
         if asked.path.startswith("/issuer"):
             return web.json_response(
-                self.issued.pop() if asked.method == "POST" else {"token_endpoint": str(asked.url)}
+                self.issued.pop() if asked.method == "POST" else {"token_endpoint": f"{self.url}/issuer"}
             )
         self.headers.append(asked.headers)
         if self.refused & {self.tokens[-1], "*"}:
