@@ -36,6 +36,8 @@ class Credentials:
 async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
     """Return a user's credentials. Of several kinds those count that kubectl sends: a plugin is asked only if there are no others.
 
+    `user` keeps the state from one call to the next, such as the refresh token of an `auth-provider`.
+
     Raises:
         ConfigError: A file or a plugin fails.
     """
@@ -59,7 +61,8 @@ async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
             certificate = Pem(user, "the exec plugin's clientCertificateData", status.client_certificate_data.encode())
             key = Pem(user, "clientKeyData", status.client_key_data.encode())
         authorization = _bearer(user, "the exec plugin's token", status.token) if status.token else ""
-        expires = status.expiration_timestamp.timestamp() if status.expiration_timestamp else math.inf
+        until = status.expiration_timestamp
+        expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
         return Credentials(authorization, certificate, key, expires)
     return Credentials(authorization, certificate, key)
 
@@ -97,10 +100,13 @@ def _read_token(user: User) -> str:
     if user.token_file:
         try:
             text = user.read("tokenFile", user.token_file).decode("utf-8-sig", errors="replace")
-            return _bearer(user, f"tokenFile {user.resolve(user.token_file)}", text)
+            authorization = _bearer(user, f"tokenFile {user.resolve(user.token_file)}", text)
         except ConfigError:
             if not user.token:
                 raise
+        else:
+            user.token = None  # it stands in only until the file has been read once
+            return authorization
     return _bearer(user, "token", user.token or "")
 
 

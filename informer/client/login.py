@@ -47,7 +47,7 @@ class Login:
         self._context = context
         self._configuration = configuration
         self._user_in_file = context.user
-        self._user = copy.deepcopy(context.user)  # an auth-provider writes into it
+        self._user = copy.deepcopy(context.user)  # `fetch_credentials` writes into it
         self._read_files_at = -math.inf
         self._renewal: asyncio.Task[None] | None = None
 

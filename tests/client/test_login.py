@@ -128,7 +128,7 @@ async def test_token_file(server: Server, path: Path, caplog: pytest.LogCaptureF
     """When a token file changes, it should be read within a minute or after a 401; while it is empty, the old token stays."""
     file = path.with_name("token")
     file.write_text("1\n")
-    async with connect(write(path, server.url, me={"tokenFile": "token"})) as api:
+    async with connect(write(path, server.url, me={"tokenFile": "token", "token": "0"})) as api:
         settings = copy.deepcopy(api.configuration)
         file.with_name("config").unlink()
         for content, seconds in (("2\n", 30), ("2\n", 31), ("", 61), ("", 0), ("3", 0)):
@@ -211,9 +211,10 @@ async def test_expiry(server: Server, path: Path, plugin: Plugin, monkeypatch: p
         assert await status(api) == 200
         server.refused = {"1"}
         assert await status(api) == 401
-        plugin.answers(token="2")
+        plugin.answers(token="2", expirationTimestamp="0001-01-01T00:00:00Z")  # never
         await asyncio.gather(status(api), status(api))
-    assert (len(plugin.calls), server.tokens) == (4, ["1", "1", "1", "2", "2"])
+        await status(api)
+    assert (len(plugin.calls), server.tokens) == (4, ["1", "1", "1", "2", "2", "2"])
 
 
 @pytest.mark.real_time
