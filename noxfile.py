@@ -21,7 +21,7 @@ nox.options.error_on_external_run = True
 nox.options.reuse_existing_virtualenvs = True
 
 RUNNING = f"{sys.version_info.major}.{sys.version_info.minor}"
-SUPPORTED = ["3.11", "3.12", "3.13", "3.14"]
+SUPPORTED = ["3.11", "3.12", "3.13", "3.14", "3.15"]
 # `nox -s tests` asks for one Python and gets the one that is there; `nox -t all-pythons` adds the others that are installed.
 OTHERS = [version for version in SUPPORTED if version != RUNNING]
 # How long eight threads hammer the throttle; a plain `pytest` does it for one second.
@@ -76,7 +76,16 @@ def real(session: nox.Session) -> None:
     if not os.environ.get("INFORMER_TEST_KUBECONFIGS"):
         session.error("INFORMER_TEST_KUBECONFIGS names no kubeconfig; every test would be skipped")
     _install(session, "tests", "types", "clients")
-    _pytest(session, "-m", "real", "tests/real")
+    # More processes than cores, since these tests mostly wait. By file, since the tests of a file may share a server.
+    _pytest(session, "-m", "real", "--numprocesses=4", "--dist=loadfile", "--override-ini=testpaths=tests/real")
+
+
+@nox.session
+def package(session: nox.Session) -> None:
+    """Install from a wheel, an sdist and a git URL; run the demo and, on the cluster of `real`, the README's operator."""
+    _install(session, "tests")
+    session.install(*nox.project.load_toml("pyproject.toml")["build-system"]["requires"])
+    _pytest(session, "tests/real/installed.py")
 
 
 @nox.session

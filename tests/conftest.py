@@ -17,6 +17,8 @@ from hypothesis.internal.conjecture import providers
 
 from informer.testing.virtual import VirtualTimeLoop
 
+USER_ENVIRONMENT = dict(os.environ)
+
 # Each client, in this process or a child, would read the certificates of 140 public authorities, in 50 ms. No test talks to a
 # server of theirs; those of `real` take their authority from a kubeconfig.
 os.environ.update(SSL_CERT_FILE=os.devnull, SSL_CERT_DIR=os.devnull)

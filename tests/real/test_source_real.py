@@ -200,7 +200,8 @@ async def test_exec_plugin(core: Cluster, package: str, tmp_path: Path, monkeypa
     content = yaml.safe_load(core.kubeconfig.read_text())
     plugin, token, kubeconfig = (tmp_path / name for name in ("plugin.py", "token", "config"))
     plugin.write_text(PLUGIN)
-    token.write_text("rotated-away")
+    valid = token_of(await core.account(may_read(NAMESPACES)))
+    token.write_text(valid[:-8])  # of the same user, with a signature that the server refuses
     args = {"command": sys.executable, "args": [str(plugin), str(token)]}
     content["users"] = [{"name": "x", "user": {"exec": {"apiVersion": "client.authentication.k8s.io/v1", **args}}}]
     content["contexts"] = [{"name": "x", "context": {"cluster": content["clusters"][0]["name"], "user": "x"}}]
@@ -208,7 +209,7 @@ async def test_exec_plugin(core: Cluster, package: str, tmp_path: Path, monkeypa
     kubeconfig.write_text(json.dumps(content))
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
     async with await open_configured(package, str(kubeconfig)) as client:
-        token.write_text(token_of(await core.account(may_read(NAMESPACES))))
+        token.write_text(valid)
         async with InformerFactory(client) as factory:
             namespaces = factory.informer(NAMESPACES)
             await factory.wait_for_sync(timeout=GIVE_UP_SECONDS)
