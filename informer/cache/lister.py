@@ -43,7 +43,9 @@ class Lister(Generic[T]):
 
     def _states(self, namespace: str | None = None) -> Sequence[State[T]]:
         """The states that answer for one namespace, or for all."""
-        cache = self._only or (None if namespace is None else self._caches.get(namespace))
+        cache = self._only
+        if cache is None and namespace is not None:
+            cache = self._caches.get(namespace)
         if cache is not None and cache.synced:
             return (cache.state,)
         caches = self._followed()
@@ -80,7 +82,8 @@ class Lister(Generic[T]):
             NotSyncedError: before the first sync.
         """
         key = make_key(namespace, name)
-        (state,) = self._states(None if self._only else key.rpartition("/")[0])
+        only = self._only
+        state = only.state if only is not None and only.synced else self._states(key.rpartition("/")[0])[0]
         moves = -1
         while moves != state.moves:  # or the writer's thread has moved it between the two look-ups: look again
             moves = state.moves
@@ -113,7 +116,8 @@ class Lister(Generic[T]):
             _require_complete(states, namespace, label_selector)
         items: builtins.list[Item[T]] = []
         for state in states:  # each in one step: the writer may be at work in another thread
-            items += (state.namespaces.get(namespace, {}) if namespace else state.items).values()
+            if (bucket := state.namespaces.get(namespace) if namespace else state.items) is not None:
+                items += bucket.values()
         if require_complete:  # once more, since the writer's thread may have withheld one before the items were read
             _require_complete(states, namespace, label_selector)
         if label_selector:
@@ -142,7 +146,10 @@ class Lister(Generic[T]):
             _require_complete(states)
         found: builtins.list[Item[T]] = []
         for state in states:
-            if bucket := _index(index, state).buckets.get(value):
+            data = state.indexes.get(index)
+            if data is None or not data.complete:  # as `_index`, without the cost of a call
+                data = _index(index, state)
+            if (bucket := data.buckets.get(value)) is not None:
                 found += bucket.values()
         if require_complete:
             _require_complete(states)  # as in `list`
@@ -208,10 +215,9 @@ class Lister(Generic[T]):
         Raises:
             NotSyncedError: before the first sync.
         """
-        size = 0
-        for state in self._states():
-            size += len(state.items)
-        return size
+        if self._only is not None and self._only.synced:
+            return len(self._only.state.items)
+        return sum(len(state.items) for state in self._states())
 
     def __bool__(self) -> bool:  # a lister of an empty cache is still a lister
         return True
