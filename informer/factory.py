@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
@@ -14,6 +16,7 @@ from informer.cache.handlers import require_takes
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
 from informer.client.api_client import find_api_client
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
+from informer.client.optional import OptionalListerWatcher
 from informer.client.shard import Shard, require_shard
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
@@ -39,6 +42,12 @@ class _Selection:
     field_selector: str
     shard: Shard | None
 
+    def widened(self) -> _Selection:
+        """The same without the selectors that an object can leave. It keeps its name and its node, as it does its shard."""
+        terms = re.split(r"(?<!\\),", self.field_selector)
+        fixed = [term for term in terms if re.match(r"\s*(metadata\.name|spec\.nodeName==?[^=])", term)]
+        return evolve(self, label_selector="", field_selector=",".join(fixed))
+
     def __str__(self) -> str:
         namespace = self.namespace if isinstance(self.namespace, str) else ",".join(self.namespace)
         parts = (
@@ -58,6 +67,7 @@ class _Decoding:
     checks: tuple[Check, ...]
     metadata_only: bool
     managed_fields: bool
+    optional: bool
 
 
 def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str, ...]:
@@ -167,6 +177,7 @@ class InformerFactory:
         checks: Iterable[Check] = (),
         metadata_only: bool = False,
         managed_fields: bool = True,
+        optional: bool = False,
     ) -> SharedInformer[KubeObject]: ...
     @overload
     def informer(
@@ -182,6 +193,7 @@ class InformerFactory:
         checks: Iterable[Check] = (),
         metadata_only: bool = False,
         managed_fields: bool = True,
+        optional: bool = False,
     ) -> SharedInformer[T]: ...
     def informer(
         self,
@@ -196,6 +208,7 @@ class InformerFactory:
         checks: Iterable[Check] = (),
         metadata_only: bool = False,
         managed_fields: bool = True,
+        optional: bool = False,
     ) -> SharedInformer[Any]:
         """Return the running informer of a resource and a selection; the same one when called again.
 
@@ -213,6 +226,8 @@ class InformerFactory:
             metadata_only: ask for objects that have nothing but metadata: together with `managed_fields=False`, a quarter of the
                 memory.
             managed_fields: False leaves `metadata.managedFields` out of the objects, which are a third of many.
+            optional: the kind may not be installed. The informer is then synced and empty, with `health.installed` False, and
+                fills once it is.
 
         Raises:
             RuntimeError: the factory was not entered, or has ended.
@@ -231,7 +246,7 @@ class InformerFactory:
         require_selector("field_selector", field_selector)
         require_shard(shard)
         selection = _Selection(resource, _one_or_several(namespace), label_selector, field_selector, shard)
-        decoding = _Decoding(decode, as_checks(checks), metadata_only, managed_fields)
+        decoding = _Decoding(decode, as_checks(checks), metadata_only, managed_fields, optional)
         if metadata_only:
             require_metadata_checks(decoding.checks)  # here, since behind a `wrap` the source cannot be recognised
         known = self._informers.get(selection)
@@ -245,6 +260,8 @@ class InformerFactory:
             return known[1]
 
         informer = self._make(selection, decoding)
+        if selection.widened() != selection:
+            informer.unselected = partial(self._unselected, selection.widened(), decoding)
         informer.start_in(self._lifetime)
         self._informers[selection] = (decoding, informer)
         return informer
@@ -261,12 +278,23 @@ class InformerFactory:
         )
         return SharedInformer(sources, options=self._options_of(selection))
 
+    def _unselected(self, wide: _Selection, decoding: _Decoding, namespace: str, name: str) -> ListerWatcher[Any]:
+        """A source that ignores an informer's selectors: of one whole object, or without a name, of the metadata of all."""
+        if name:
+            term = "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
+            wide = evolve(wide, field_selector=f"{wide.field_selector},{term}".lstrip(","))
+        else:
+            decoding = evolve(decoding, checks=(), metadata_only=True)
+        if not namespace and isinstance(wide.namespace, str):
+            namespace = wide.namespace
+        return self._source(wide, decoding, namespace)
+
     def _options_of(self, selection: _Selection) -> InformerOptions:
         return evolve(self._options, name=f"{self._options.name} {selection}".strip())
 
     def _source(self, selection: _Selection, decoding: _Decoding, namespace: str) -> ListerWatcher[Any]:
         """The source of one namespace, or of all: a client, then `wrap`, then the degraded mode."""
-        source: ListerWatcher[KubeObject] = ApiListerWatcher(
+        client = ApiListerWatcher(
             self._api,
             selection.resource,
             namespace=namespace,
@@ -277,6 +305,7 @@ class InformerFactory:
             managed_fields=decoding.managed_fields,
             on_unauthorized=self._on_unauthorized,
         )
+        source: ListerWatcher[KubeObject] = OptionalListerWatcher(client, self._api) if decoding.optional else client
         if self._wrap is not None:
             source = self._wrap(source)
             if not isinstance(getattr(source, "resource", None), Resource):

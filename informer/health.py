@@ -9,6 +9,8 @@ from typing import Literal, TypeAlias
 from attrs import define, evolve, field, frozen
 
 State: TypeAlias = Literal["starting", "live", "stale", "failing", "stopped"]
+NOT_INSTALLED = "not-installed"
+"""The resource version of the empty list of an optional kind that the server does not have."""
 _BEST_FIRST = ("live", "starting", "stale", "failing", "stopped")
 
 
@@ -33,6 +35,7 @@ class Health:
         consecutive_failures: failed requests since the last answer that proved the server healthy.
         all_withheld: there are several objects, and all are withheld. Then a check or `decode` is wrong rather than
             each object.
+        installed: False while the kind of an informer with `optional=True` is not installed; it is synced and empty then.
         namespaces: the health of each namespace, for an informer of several; otherwise empty. The whole has the state and
             the error of the worst.
     """
@@ -46,6 +49,7 @@ class Health:
     last_error_at: datetime | None
     consecutive_failures: int
     all_withheld: bool = False
+    installed: bool = field(default=True, kw_only=True)
     namespaces: Mapping[str, Health] = field(factory=dict, kw_only=True, eq=False, repr=False)
 
 
@@ -65,6 +69,7 @@ def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, e
         seconds_since_contact=max(health.seconds_since_contact for health in namespaces.values()),
         last_error=worst.last_error and f"in {name}: {worst.last_error}",
         all_withheld=quarantined > 1 and empty,  # a few bad objects of one tenant say nothing about the check
+        installed=all(health.installed for health in namespaces.values()),
         namespaces=namespaces,
     )
 

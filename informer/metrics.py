@@ -63,6 +63,7 @@ _GAUGES = (
     ("informer_handler_backlog", "The longest queue of changes that wait for a handler."),
     ("informer_synced", "1 once the first list is in the store."),
     ("informer_live", "1 while the informer follows its server."),
+    ("informer_installed", "0 while an optional kind is not installed."),
 )
 # Each with its labels beside those of the informer.
 _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
@@ -138,6 +139,7 @@ class _Collector:
                 informer.backlog,
                 float(health.synced),
                 float(health.state == "live"),
+                float(health.installed),
             )
             for (name, _), value in zip(_GAUGES, row, strict=True):
                 families[name].add_metric(recorder.labels, value)

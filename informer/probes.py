@@ -62,6 +62,7 @@ def _answer(informers: Sequence[Probed], fine: Sequence[bool]) -> tuple[int, str
 def _line(informer: Probed) -> str:
     health = informer.health
     facts = [health.state, "synced" if health.synced else "not synced"]
+    facts += [] if health.installed else ["not installed"]
     facts += [f"{health.quarantined} withheld"] if health.quarantined else []
     facts += [f"last error: {health.last_error}"] if health.last_error and health.state != "live" else []
     return f"{getattr(informer, 'name', '') or informer.resource}: {', '.join(facts)}"

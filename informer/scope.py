@@ -12,7 +12,7 @@ from informer import metrics
 from informer._aio import BackgroundTasks, call_back
 from informer.cache.reflector import Reflector, describe
 from informer.cache.store import Cache
-from informer.health import ConnectionStatus, Health, state_of
+from informer.health import NOT_INSTALLED, ConnectionStatus, Health, state_of
 from informer.listerwatcher import WATCH_GRACE, ListerWatcher
 from informer.options import InformerOptions
 from informer.problems import excerpt
@@ -115,6 +115,11 @@ class Scope(Generic[T]):
         return getattr(self.source, "quarantine", None)
 
     @property
+    def installed(self) -> bool:
+        """False while it is empty because its optional kind is not installed."""
+        return self.cache.version != NOT_INSTALLED
+
+    @property
     def size(self) -> int:
         """Objects in the store."""
         return len(self.cache.state.items)
@@ -156,6 +161,7 @@ class Scope(Generic[T]):
             last_error_at=None if connection is None else connection.last_error_at,
             consecutive_failures=0 if connection is None else connection.failures,
             all_withheld=all_withheld,
+            installed=self.installed,
         )
 
 

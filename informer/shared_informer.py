@@ -88,6 +88,8 @@ class SharedInformer(Generic[T]):
         self.scopes: dict[str, Scope[T]] = {}
         self._caches: dict[str, Cache[T]] = {}  # theirs, and those that are still being removed
         self._removals: dict[str, asyncio.Task[None]] = {}
+        # Set by a factory if objects can leave the selection; see `InformerFactory._unselected`.
+        self.unselected: Callable[[str, str], ListerWatcher[T]] | None = None
         self._per_namespace = source if isinstance(source, PerNamespace) else None
         if isinstance(source, PerNamespace):
             for namespace in source.namespaces:

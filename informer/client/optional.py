@@ -1,0 +1,152 @@
+"""A source for a kind that may not be installed: empty until the server has it, and again once it is uninstalled."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from typing import Any
+
+from attrs import evolve
+
+from informer.client.lister_watcher import ApiListerWatcher, CallsApi
+from informer.client.single_request import request
+from informer.codec import raw_json
+from informer.errors import ApiError
+from informer.health import NOT_INSTALLED
+from informer.listerwatcher import Bookmark, Event, ListOptions, Page, WatchOptions
+from informer.objects import KubeObject
+from informer.problems import excerpt
+from informer.resource import Resource
+
+_log = logging.getLogger("informer.api")
+
+POLL_SECONDS = 15.0
+"""Seconds between two requests for a kind that is not installed."""
+_DISCOVERY_SECONDS = 30.0
+
+
+class OptionalListerWatcher:
+    """Lists nothing, at the version `NOT_INSTALLED`, while the server does not have the kind.
+
+    A watch from that version polls, and expires once the kind is there; a real watch expires once it is gone. The
+    reflector lists again in both cases, and needs to know nothing of this.
+    """
+
+    def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
+        self.resource = source.resource
+        self.shard = source.shard
+        self._source = source
+        self._api = api
+        self._installed: bool | None = None
+
+    def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
+        """As in `ApiListerWatcher`."""
+        return self._source.selects(namespace, labels, uid)
+
+    async def list(self, options: ListOptions, /) -> Page[KubeObject]:
+        """Return one page."""
+        if options.resource_version == NOT_INSTALLED:
+            options = evolve(options, resource_version="")
+        try:
+            page = await self._source.list(options)
+        except ApiError as error:
+            if options.continue_token:  # an empty last page would publish half a list
+                raise
+            await self._require_not_installed(error)
+            return Page([], NOT_INSTALLED)
+        self._found()
+        return page
+
+    @asynccontextmanager
+    async def watch(self, options: WatchOptions, /) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
+        """Open a watch, or poll in its place."""
+        async with AsyncExitStack() as stack:
+            if options.resource_version == NOT_INSTALLED:
+                await self._expire_if_installed()
+            else:
+                try:
+                    events = await stack.enter_async_context(self._source.watch(options))
+                except ApiError as error:
+                    await self._require_not_installed(error)
+                    if not options.send_initial_events:
+                        raise ApiError(f"{self.resource} was uninstalled", status=410) from None
+                else:
+                    self._found()
+                    yield events
+                    return
+            yield await stack.enter_async_context(aclosing(self._poll(options)))
+
+    async def _poll(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject], None]:
+        if options.send_initial_events:
+            yield Bookmark(NOT_INSTALLED, initial_events_end=True)
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            await self._expire_if_installed()
+            yield Bookmark(NOT_INSTALLED)
+
+    async def _expire_if_installed(self) -> None:
+        page = await self.list(ListOptions(resource_version="", limit=1))
+        if page.resource_version != NOT_INSTALLED:
+            raise ApiError(f"{self.resource} was installed", status=410)
+
+    def _found(self) -> None:
+        if self._installed is False:
+            _log.info("%s is installed now", self.resource)
+        self._installed = True
+
+    async def _require_not_installed(self, error: ApiError) -> None:
+        """Raise unless the error means that the kind is not installed.
+
+        A 404 alone does not: a server that is starting answers so, and a proxy that has lost its route. An empty list would
+        tell every handler that all objects were deleted.
+        """
+        if error.status != 404:
+            raise error
+        if self._installed is False:
+            return
+        try:
+            versions = await _served_versions(self._api, self.resource)
+        except ApiError as cause:
+            raise ApiError(f"{error}; the server cannot say if the kind is installed: {cause}") from None
+        if self.resource.version in versions:
+            raise ApiError(f"{error}, although the server's discovery has the kind")
+        others = f"the server has it only as {excerpt(', '.join(versions))}"
+        if versions and self._installed:  # its objects are still there
+            raise ApiError(f"{self.resource} is no longer served; {others}", status=404, reason=error.reason)
+        level = logging.WARNING if versions else logging.INFO
+        text = "%s is not installed%s; its informer is empty until it is"
+        _log.log(level, text, self.resource, f" ({others})" if versions else "")
+        self._installed = False
+
+
+async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
+    """Return the versions in which the server has the kind; raises ApiError if it is not ready to tell."""
+    try:
+        await request(api, "GET", "/readyz", timeout=_DISCOVERY_SECONDS)
+    except ApiError as error:
+        if error.status not in {403, 404}:  # a gateway may hide this path
+            raise
+    versions = ["v1"]
+    if resource.group:
+        groups = [group for group in await _discover(api, "/apis", "groups") if group.get("name") == resource.group]
+        versions = [str(one.get("version")) for group in groups for one in _entries(group, "versions")]
+    root = f"/apis/{resource.group}" if resource.group else "/api"
+    found = {version: await _discover(api, f"{root}/{version}", "resources") for version in versions}
+    return [version for version, kinds in found.items() if any(kind.get("name") == resource.plural for kind in kinds)]
+
+
+async def _discover(api: CallsApi, path: str, member: str) -> Sequence[Mapping[str, Any]]:
+    body = await request(api, "GET", path, timeout=_DISCOVERY_SECONDS)
+    try:
+        return _entries(raw_json.decode_json(body), member)
+    except ValueError:
+        raise ApiError(f"GET {path}: the answer is not JSON") from None
+
+
+def _entries(document: object, member: str) -> Sequence[Mapping[str, Any]]:
+    entries = (document[member] or []) if isinstance(document, dict) and member in document else None
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
+        raise ApiError(f"its discovery has no list of {member}")
+    return entries

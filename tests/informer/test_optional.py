@@ -1,0 +1,113 @@
+"""Informers of kinds that may not be installed."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from attrs import evolve
+from prometheus_client import CollectorRegistry
+
+from informer import InformerFactory, InformerOptions, readiness
+from informer.testing import FakeApiServer, faults, match
+from tests.support import CLUSTERS, TIMEOUT_CHECK, WIDGETS, Replay
+
+NOT_FOUND = faults.status_answer(404, "NotFound", "the server could not find the requested resource")
+
+
+def install(server: FakeApiServer) -> None:
+    server.add_resource(WIDGETS)
+    for name, timeout in (("good", "1m"), ("bad", "1")):
+        server.create(WIDGETS, {"metadata": {"name": name, "namespace": "a"}, "spec": {"timeout": timeout}})
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([CLUSTERS]) as server:
+        yield server
+
+
+@pytest.fixture
+async def factory(server: FakeApiServer) -> AsyncIterator[InformerFactory]:
+    async with server.api_client() as client, InformerFactory(client) as factory:
+        yield factory
+
+
+@pytest.mark.parametrize(("initial_list", "namespace"), [("list", "a"), ("stream", "a"), ("list", ["a", "b"])])
+async def test_a_kind_comes_and_goes(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, initial_list: Any, namespace: Any
+) -> None:
+    """When a kind is installed and uninstalled, it should be followed within a minute, and be empty and healthy between."""
+    registry, replay = CollectorRegistry(), Replay()
+    options = InformerOptions(registry=registry, initial_list=initial_list)
+    labels = {"resource": str(WIDGETS), "informer": "ns=a"}
+    async with server.api_client() as client, InformerFactory(client, options=options) as factory:
+        informer = factory.informer(WIDGETS, namespace=namespace, optional=True, checks=[TIMEOUT_CHECK])
+        await informer.add_handler(on_change=replay).wait_for_sync(timeout=1)
+        for seconds in (700, 60):
+            await asyncio.sleep(seconds)
+            await informer.relist()
+            assert readiness(informer) == (200, f"{informer.name}: live, synced, not installed\n")
+            assert registry.get_sample_value("informer_installed", labels) == 0
+            assert (len(informer.lister), replay.known, factory.quarantined()) == (0, {}, [])
+            install(server)
+            await asyncio.sleep(60)
+            assert informer.health.installed
+            assert registry.get_sample_value("informer_installed", labels) == 1
+            assert replay.known.keys() == informer.lister.keys() == {"a/good"}
+            server.remove_resource(WIDGETS)
+    assert not [one for one in caplog.records if one.levelno > logging.INFO and one.name != "informer.degraded"]
+
+
+@pytest.mark.parametrize("trouble", ["forbidden", "starting", "proxy", "discovered", "no discovery"])
+async def test_other_trouble(server: FakeApiServer, factory: InformerFactory, trouble: str) -> None:
+    """When the server refuses, or cannot confirm a 404, the kind should not pass for not installed."""
+    match trouble:
+        case "forbidden":
+            server.faults.add(match("list"), faults.status_answer(403, "Forbidden", "no"), times=None)
+        case "starting":
+            server.faults.add(lambda one: one.path == "/readyz", faults.status_answer(500, "", "not yet"), times=None)
+        case "proxy":
+            server.faults.add(lambda _: True, NOT_FOUND, times=None)
+        case "discovered":
+            install(server)
+            server.faults.add(match("list", WIDGETS), NOT_FOUND, times=None)
+        case _:
+            server.faults.add(lambda one: one.path == "/apis", faults.status_answer(200, "", "hello"), times=None)
+    informer = factory.informer(WIDGETS, optional=True)
+    await asyncio.sleep(60)
+    assert (informer.health.state, informer.health.synced, informer.health.installed) == ("failing", False, True)
+
+
+async def test_an_outage_while_not_installed(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When the server fails while the kind is not installed, it should show in health, and the kind still join afterwards."""
+    informer = factory.informer(WIDGETS, optional=True)
+    await informer.wait_for_sync()
+    await server.stop()
+    await asyncio.sleep(200)
+    assert informer.health.state == "failing"
+    install(server)
+    await server.start()
+    await asyncio.sleep(130)
+    assert (informer.health.state, len(informer.lister)) == ("live", 2)
+
+
+async def test_another_version(
+    server: FakeApiServer, factory: InformerFactory, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When only another version is served, it should be named, and no object in a cache pass for deleted."""
+    install(server)
+    informer = factory.informer(WIDGETS, optional=True)
+    await asyncio.sleep(5)
+    server.add_resource(evolve(WIDGETS, version="v2"))
+    with server.drop_events():
+        server.remove_resource(WIDGETS)
+    new = factory.informer(WIDGETS, namespace="a", optional=True)
+    await asyncio.sleep(60)
+    assert (informer.health.state, len(informer.lister)) == ("failing", 2)
+    assert "no longer served; the server has it only as v2" in str(informer.health.last_error)
+    assert not new.health.installed
+    assert "not installed (the server has it only as v2)" in caplog.text
