@@ -441,6 +441,11 @@ class HandlerRegistry(Generic[T]):
             queue.put_list(deltas, initial=awaited and not self.awaited_lists)
 
     @property
+    def consumers(self) -> int:
+        """The number of handlers and iterators."""
+        return len(self._queues)
+
+    @property
     def backlog(self) -> int:
         """The longest backlog of any handler."""
         return max((handler.backlog for handler in self.registered), default=0)

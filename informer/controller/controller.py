@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from functools import partial
 from inspect import isawaitable
+from itertools import chain
 from typing import Any, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
@@ -15,11 +17,13 @@ from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, is_expected, is_gone, is_namespace_terminating, is_race
+from informer.controller.gate import Gate, HeldKeys
 from informer.controller.history import History, RateLimit
 from informer.controller.leaderelection import NotLeaderError
 from informer.controller.owner_references import set_deferred_owners
 from informer.controller.run import Run, RunTimeoutError, is_terminating
 from informer.controller.run_writer import RunWriter
+from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writer import Writer
 from informer.errors import (
@@ -51,7 +55,7 @@ class Controller:
     """Calls `reconcile` for each object that is new or has changed, and again after a failure. `Manager.controller` makes one.
 
     A run gets the object as the cache has it. There is none for an object that is gone, withheld or being deleted. Two runs for
-    one key never overlap, and a run begins only once every informer and handler of the factory has seen all initial objects.
+    one key never overlap, and a run begins only once the informers and handlers that it can need have seen all initial objects.
     """
 
     def __init__(
@@ -87,6 +91,9 @@ class Controller:
         self._histories: dict[str, History] = {}
         self._rate_limit = RateLimit()
         self._deleted: dict[str, list[KubeObject]] = {}  # of which `on_deleted` has not heard
+        self.listens_to: list[SharedInformer[Any]] = []
+        self._held = HeldKeys()
+        self._unselected = Unselected(name, informer, self.add)
         self._listen(informer, lambda obj: [obj.key], changed, reads_withheld=True)
 
     # ------------------------------------------------------------------ what causes a run
@@ -124,7 +131,7 @@ class Controller:
         self._listen(informer, keys, changed)
         return self
 
-    def finalizer(self, name: str, finalize: Finalize, /) -> Self:
+    def finalizer(self, name: str, finalize: Finalize, /, *, unselected: bool = False) -> Self:
         """Call `finalize` before an object is deleted, until it returns None or `Requeue.DONE`; then the object goes.
 
         The finalizer is added before the first `reconcile` of an object. `finalize` is also called for objects that cannot be
@@ -133,6 +140,8 @@ class Controller:
         Args:
             name: With a domain of yours, such as `websites.example.test/dns`.
             finalize: Called as `reconcile` is.
+            unselected: Also for objects that have left the informer's selectors, which would otherwise hang when they are
+                deleted. Not for installations that share the finalizer's name: each would finalize the objects of the others.
 
         Raises:
             ValueError: The name has no domain, or there is a finalizer already.
@@ -142,6 +151,7 @@ class Controller:
         if self._finalize is not None:
             raise ValueError(f"controller {self.name} has the finalizer {self._finalizer} already")
         self._finalizer, self._finalize = name, finalize
+        self._unselected.finalizer, self._unselected.finalizes = name, unselected
         return self
 
     def on_deleted(self, function: Callable[[KubeObject], object], /) -> Self:
@@ -203,17 +213,22 @@ class Controller:
             if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
                 return
             states = _states(change, withheld=reads_withheld)
-            if informer is self.informer and isinstance(change, Removed) and self._on_deleted and self.started:
-                self._deleted.setdefault(states[-1].key, []).append(states[-1])
+            if informer is self.informer and isinstance(change, Removed) and self.started:
+                self._unselected.on_removed(change)
+                if self._on_deleted:
+                    self._deleted.setdefault(states[-1].key, []).append(states[-1])
             for obj in states:
                 try:
                     for key in keys(obj):
                         self._changed(key, change, states[-1])
                 except Exception as error:  # noqa: BLE001 - the author's function; the others go on
                     # Caches sync in any order, and the function may read another one. `run` begins with every object.
-                    if self.started or not isinstance(error, NotSyncedError):
+                    if isinstance(error, NotSyncedError):
+                        self._held.missed_change |= self.started
+                    else:
                         log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
 
+        self.listens_to.append(informer)
         self._handlers.append(informer.add_handler(on_change=handle, name=f"controller {self.name}"))
 
     def _owners(self, obj: KubeObject | QuarantinedObject) -> list[str]:
@@ -239,36 +254,78 @@ class Controller:
 
     # ------------------------------------------------------------------ running
 
-    async def run(self, writer: Writer) -> None:
+    async def run(self, writer: Writer, gate: Gate | None = None) -> None:
         """Work until `shut_down`, beginning with every object there is.
 
-        To be called once all caches and handlers have seen every initial object.
+        To be called once `gate.wait` has returned.
         """
+        gate = gate or Gate(writer.name, writer.informers, [self])
+        self._held.needed = gate.needed_by(self)
         queue = self._queue = WorkQueue(backoff=self._backoff)
         self._metrics.observe(self)
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._add_all(queue), name=f"first keys of {self.name}")
+                helpers = [
+                    tasks.create_task(self._held.run(gate, self.add, partial(self._add_all, queue))),
+                    tasks.create_task(self._unselected.run()),
+                ]
                 free = asyncio.Semaphore(self.workers)
                 while True:
                     await free.acquire()
                     item = await queue.get()
                     if item is None:
-                        return
-                    obj = self._find(item.key)
-                    self._forget_deleted(item.key)
-                    if obj is None:
-                        self._histories.pop(item.key, None)
-                        queue.done(item, None)
-                        free.release()
-                    elif seconds := self._rest_seconds(obj):
-                        queue.postpone(item, seconds)
-                        free.release()
+                        break
+                    if work := self._begin(queue, item, writer, free):
+                        tasks.create_task(work, name=f"run for {item.key}")
                     else:
-                        tasks.create_task(self._work(queue, item, obj, writer, free), name=f"run for {item.key}")
+                        free.release()
+                for helper in helpers:
+                    helper.cancel()
         finally:
             self._queue = None
             self._metrics.forget(self)
+
+    def _begin(
+        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
+    ) -> Coroutine[Any, Any, None] | None:
+        """Return the work for a key, or give the key back if there is none now."""
+        obj = self._find(item.key)
+        self._forget_deleted(item.key)
+        if obj is None and item.key not in self._unselected.suspects:
+            self._histories.pop(item.key, None)
+            queue.done(item, None)
+        elif self._held.hold(item.key):
+            queue.done(item, None)
+        elif obj is None:
+            return self._work_on_unselected(queue, item, writer, free)
+        elif seconds := self._rest_seconds(obj):
+            queue.postpone(item, seconds)
+        else:
+            return self._work(queue, item, obj, writer, free)
+        return None
+
+    async def _work_on_unselected(
+        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
+    ) -> None:
+        """As `_work`, for a key that only the server knows about."""
+        try:
+            obj = await self._unselected.read(item.key, writer.events)
+        except InformerError as error:
+            queue.done(item, error)
+            _log.warning("controller %s: cannot tell if %s still has the finalizer: %s", self.name, item.key, error)
+        else:
+            if obj is None or self._closing:
+                self._histories.pop(item.key, None)
+                queue.done(item, None)
+            elif seconds := self._rest_seconds(obj):
+                queue.postpone(item, seconds)
+            else:
+                await self._work(queue, item, obj, writer, free)
+                if item.key not in self._unselected.suspects:  # no event will say that it is gone
+                    self._histories.pop(item.key, None)
+                return
+        free.release()
 
     def _rest_seconds(self, obj: KubeObject | QuarantinedObject) -> float:
         """Return how long a key must still wait for its next run."""
@@ -276,8 +333,8 @@ class Controller:
         return max(self._rate_limit.wait_seconds(obj.key), history.rest_seconds(obj) if history else 0.0)
 
     async def _add_all(self, queue: WorkQueue[str]) -> None:
-        lister, time_slice = self.informer.lister, TimeSlice()
-        for key in [*lister.keys(), *(entry.key for entry in lister.withheld())]:
+        states, time_slice = [scope.cache.state for scope in self.informer.scopes.values()], TimeSlice()
+        for key in chain(*[[*state.items, *state.quarantined] for state in states]):
             queue.add(key, priority=_BACKGROUND)
             if time_slice.expired():
                 await time_slice.yield_to_loop()
@@ -349,6 +406,7 @@ class Controller:
                 except ApiError as error:
                     if not is_gone(error):  # else the cache is behind
                         raise
+                self._unselected.on_finalized(obj)
             return result
         if isinstance(obj, QuarantinedObject):
             return None
@@ -416,7 +474,7 @@ class Controller:
             found: object = self.informer.lister.get(key)
         except QuarantinedError as error:
             return error.entry
-        except (NotFoundError, NotFollowedError):
+        except (NotFoundError, NotFollowedError, NotSyncedError):  # the first list of a namespace brings its keys
             return None
         if isinstance(found, KubeObject):
             return found

@@ -13,6 +13,7 @@ from typing import Any, Self
 
 from attrs import evolve
 
+from informer import waiting
 from informer._aio import plain
 from informer.client.api_client import find_api_client
 from informer.client.connection import connect
@@ -20,22 +21,20 @@ from informer.client.lister_watcher import CallsApi
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.controller.controller import Controller, Reconcile
 from informer.controller.events import EventRecorder, report_unreadable
+from informer.controller.gate import Gate
 from informer.controller.leaderelection import LeaderElector, Leadership
 from informer.controller.workqueue import Backoff
 from informer.controller.writer import KindLookup, Writer
-from informer.errors import InformerError
 from informer.factory import InformerFactory
 from informer.objects import KubeObject
 from informer.probes import liveness, readiness
+from informer.scope import Scope
 from informer.shared_informer import InformerOptions, SharedInformer
 
 _log = logging.getLogger("informer.controller")
 
 _BACKOFF = Backoff()
 
-_SYNC_REMINDER = 30.0
-"""Seconds after which the log names the informers that everything waits for."""
-_REMIND_EVERY = 300.0
 _RELIST_SECONDS = 30.0
 """How long a new leader waits for lists of the newest state: 100,000 objects take 3 s."""
 _CANCELLED_SECONDS = 5.0
@@ -126,7 +125,7 @@ class Manager:
         self._running = False
         self._ended = asyncio.Event()
         self._tasks: asyncio.TaskGroup | None = None  # of the controllers, while this process leads
-        self._late_logged_at = float("-inf")  # that no controller runs yet: one line for all of them
+        self._gate = Gate(name, self._informers, self._controllers.values())
         self._working: dict[Controller, asyncio.Task[None]] = {}
         self._writer: Writer | None = None
         self._body_cancelled = False
@@ -369,7 +368,7 @@ class Manager:
         if elector is True:
             options: dict[str, Any] = {} if self._on_fatal is None else {"on_fatal": self._on_fatal}
             elector = LeaderElector(self._api, self.name, **options)
-        await self._caches_ready()  # who cannot read must not keep the lease from those who can
+        await self._gate.wait()  # a replica that can run nothing must not take the lease
         async with elector.lead() as leadership:
             async with asyncio.TaskGroup() as tasks:  # a standby may be behind, and its predecessor has just written
                 for informer in self.factory.informers:
@@ -380,7 +379,7 @@ class Manager:
         """Ask for the newest state, but not for ever: a leader that cannot list must not keep all controllers from working."""
         try:
             async with asyncio.timeout(_RELIST_SECONDS):
-                await informer.relist()
+                await waiting.for_each([one for one in informer.scopes.values() if one.cache.synced], Scope.relist)
         except TimeoutError:
             text = "manager %s: leads, but could not list %s within %g s; going on with its cache, which may be behind"
             _log.warning(text, self.name, informer.name, _RELIST_SECONDS)
@@ -425,25 +424,8 @@ class Manager:
         self._working[controller] = tasks.create_task(running, name=f"controller {controller.name}")
 
     async def _run_controller(self, controller: Controller, writer: Writer) -> None:
-        await self._caches_ready()
-        await controller.run(writer)
-
-    async def _caches_ready(self) -> None:
-        """Return once every informer has synced, and every handler has heard of all initial objects; the log names late ones."""
-        clock = asyncio.get_running_loop().time
-        while True:
-            try:
-                await self.factory.wait_for_sync(timeout=_SYNC_REMINDER)
-                for informer in self.factory.informers:
-                    for handler in informer.handlers:
-                        await handler.wait_for_sync(timeout=_SYNC_REMINDER)
-            except InformerError as error:  # late, or a handler that was removed meanwhile
-                if clock() - self._late_logged_at >= _REMIND_EVERY:
-                    self._late_logged_at = clock()
-                    _log.warning("manager %s: no controller runs yet: %s", self.name, error)
-                await asyncio.sleep(0.1)
-            else:
-                return
+        await self._gate.wait(controller)
+        await controller.run(writer, self._gate)
 
     # ------------------------------------------------------------------ HTTP
 

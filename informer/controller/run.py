@@ -156,6 +156,9 @@ def is_terminating(obj: object) -> bool:
 
 async def _seen(informer: SharedInformer[Any], write: Write) -> None:
     """Return once a cache has what was written, or something newer; at once if it does not follow that object."""
+    scope = informer.scopes.get("") or informer.scopes.get(write.key.rpartition("/")[0])
+    if scope is None or (not scope.cache.synced and scope.last_error is not None):  # no run can read an old state there
+        return
     with suppress(ValueError, InformerError):  # a version without an order, or a namespace that is followed no more
         if write.object is None or write.removed:
             await informer.wait_until(

@@ -1,0 +1,181 @@
+"""Decides which runs wait for which caches: a run waits only for what it can need.
+
+At the start, everything waits for everything. A scope that keeps failing, or is very slow, then holds up less:
+
+- One namespace of several holds up only the keys of that namespace.
+- An informer that only other controllers name holds up only those.
+
+That is safe because a read of what is missing raises NotSyncedError. What a handler of the program has collected cannot
+raise, so an informer with such a handler holds up everything. So does a kind that is neither installed nor optional.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Any, Protocol
+
+from attrs import define, field
+
+from informer import waiting
+from informer.errors import ApiError, InformerError, SyncError
+from informer.scope import Scope
+from informer.shared_informer import SharedInformer
+
+_log = logging.getLogger("informer.controller")
+
+LATE_SECONDS = 30.0
+"""Seconds after which controllers begin without a scope that they can do without."""
+LATE_FAILURES = 3
+"""So many failed requests in a row have the same effect."""
+_REMIND_SECONDS = 300.0
+_POLL_SECONDS = 5.0
+
+
+class Gated(Protocol):
+    """A controller: the informer of its objects, and an informer for each handler that it has added."""
+
+    informer: SharedInformer[Any]
+    listens_to: list[SharedInformer[Any]]
+
+
+@define(eq=False)
+class Gate:
+    """Holds back the controllers of one manager, and logs what they wait for."""
+
+    name: str
+    informers: Callable[[], Sequence[SharedInformer[Any]]]
+    controllers: Collection[Gated]
+    _opened: bool = field(default=False, init=False)
+    _logged_at: float = field(default=-math.inf, init=False)
+
+    async def wait(self, controller: Gated | None = None) -> None:
+        """Return once this controller has keys that can run; without one, once any controller has."""
+        candidates = self.controllers if controller is None else [controller]
+        while True:
+            missing = [scope for _, scope in self._missing()]
+            if missing and not (all(map(_is_late, missing)) and any(map(self._can_begin, candidates))):
+                self.remind()
+                with suppress(SyncError):
+                    await waiting.for_sync_of_all(missing, 1.0)
+                    continue
+            elif await self._handlers_synced() and all(scope in missing for _, scope in self._missing()):
+                self._opened = True
+                self.remind()
+                return
+            await asyncio.sleep(0.1)  # an informer that has ended fails at once
+
+    async def _handlers_synced(self) -> bool:
+        try:
+            for informer in self.informers():
+                for handler in informer.handlers if informer.lister.synced else ():
+                    await handler.wait_for_sync(timeout=LATE_SECONDS)
+        except InformerError as error:  # late, or a handler that was removed meanwhile
+            self._warn(f": {error}")
+            return False
+        return True
+
+    def needed_by(self, controller: Gated) -> Sequence[SharedInformer[Any]]:
+        """Return the informers that a controller's runs can need: all but those that only other controllers name."""
+        return [one for one in self.informers() if one in controller.listens_to or not self._listeners(one)]
+
+    def scopes(self) -> Sequence[Scope[Any]]:
+        """Return the scopes of all informers."""
+        return [scope for informer in self.informers() for scope in informer.scopes.values()]
+
+    def remind(self) -> None:
+        """Log the scopes that are late, at most once in five minutes."""
+        late = [scope for _, scope in self._missing() if _is_late(scope)]
+        if late:
+            where = (
+                " where it needs the following" if self._opened or any(map(self._can_begin, self.controllers)) else ""
+            )
+            hint = "; to run without a kind that is not installed, pass optional=True to factory.informer()"
+            errors = "; ".join(sorted(scope.sync_error_text() for scope in late))
+            self._warn(f"{where}: {errors}{hint if any(map(_is_not_served, late)) else ''}")
+
+    def _warn(self, text: str) -> None:
+        now = asyncio.get_running_loop().time()
+        if now - self._logged_at >= _REMIND_SECONDS:
+            self._logged_at = now
+            _log.warning("manager %s: no controller runs yet%s", self.name, text)
+
+    def _missing(self) -> Sequence[tuple[SharedInformer[Any], Scope[Any]]]:
+        return [(one, scope) for one in self.informers() for scope in one.scopes.values() if not scope.cache.readable]
+
+    def _listeners(self, informer: SharedInformer[Any]) -> int:
+        return sum(controller.listens_to.count(informer) for controller in self.controllers)
+
+    def _can_begin(self, controller: Gated) -> bool:
+        for informer, scope in self._missing():
+            if _is_not_served(scope) or scope.cache.handlers.consumers > self._listeners(informer):
+                return False
+        needed = self.needed_by(controller)
+        if any(_lacks_everything(informer, controller) for informer in needed):
+            return False
+        return any(_has_namespace(needed, namespace) for namespace in controller.informer.scopes or [""])
+
+
+@define(eq=False)
+class HeldKeys:
+    """The keys of a running controller that wait for a scope.
+
+    Attributes:
+        needed: The informers that its runs can need.
+        missed_change: A change could not be mapped to keys for lack of a scope, so every key must run.
+    """
+
+    needed: Sequence[SharedInformer[Any]] = ()
+    missed_change: bool = False
+    _by_namespace: dict[str, set[str]] = field(factory=dict, init=False)
+
+    def hold(self, key: str) -> bool:
+        """Keep a key if its namespace is not synced; returns True if so."""
+        namespace = key.rpartition("/")[0]
+        if _has_namespace(self.needed, namespace):
+            return False
+        self._by_namespace.setdefault(namespace, set()).add(key)
+        return True
+
+    async def run(self, gate: Gate, add: Callable[[str], None], add_all: Callable[[], Awaitable[None]]) -> None:
+        """Give keys back once they can run, until cancelled. All keys run when a scope or a kind arrives that runs had to do without."""
+        absent = {scope for scope in gate.scopes() if scope.cache.awaited}
+        while True:
+            absent |= {scope for scope in gate.scopes() if not scope.installed}
+            await asyncio.sleep(_POLL_SECONDS)
+            gate.remind()
+            for namespace in [one for one in self._by_namespace if _has_namespace(self.needed, one)]:
+                for key in self._by_namespace.pop(namespace):
+                    add(key)
+            arrived = {scope for scope in absent if scope.cache.ended or (scope.cache.synced and scope.installed)}
+            if arrived or self.missed_change:
+                absent -= arrived
+                self.missed_change = False
+                await add_all()
+
+
+def _has_namespace(informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
+    """False while an informer of several namespaces follows this one and has not synced it."""
+    scopes = (informer.scopes.get(namespace) for informer in informers)
+    return not namespace or all(scope is None or scope.cache.synced for scope in scopes)
+
+
+def _lacks_everything(informer: SharedInformer[Any], controller: Gated) -> bool:
+    """True when an informer lacks what every key of a controller can need. A cluster-scoped key can need any namespace."""
+    if "" in informer.scopes:
+        return not informer.readable
+    return not controller.informer.resource.namespaced and not informer.lister.synced
+
+
+def _is_late(scope: Scope[Any]) -> bool:
+    health = scope.health  # before the first list, there has been no contact since the start
+    return not health.synced and (
+        health.seconds_since_contact >= LATE_SECONDS or health.consecutive_failures >= LATE_FAILURES
+    )
+
+
+def _is_not_served(scope: Scope[Any]) -> bool:
+    return isinstance(scope.last_error, ApiError) and scope.last_error.status == 404

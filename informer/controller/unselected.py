@@ -1,0 +1,205 @@
+"""Objects that have left a controller's selection with its finalizer still on them.
+
+A watch with a selector reports them as deleted. They are not, and without help they hang once they are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from attrs import Factory, define, field
+
+from informer.cache.backoff import Limiter
+from informer.cache.reflector import Reflector
+from informer.changes import Removed
+from informer.controller.events import EventRecorder
+from informer.health import ConnectionStatus
+from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Withheld
+from informer.metrics import Recorder
+from informer.objects import KubeObject
+from informer.problems import QuarantinedObject
+from informer.scope import Scope
+from informer.shared_informer import SharedInformer
+
+_log = logging.getLogger("informer.controller")
+
+_POLL_SECONDS = 5.0
+"""Seconds until a namespace that was added or removed is noticed."""
+
+
+@define(eq=False)
+class Unselected:
+    """Knows the keys that may be such objects, and asks the server about them.
+
+    Attributes:
+        controller: Its name.
+        informer: That of the controller.
+        add: Puts a key into the controller's queue.
+        finalizer: Its name; empty while there is none.
+        finalizes: Such objects are followed and finalized. Otherwise each gets a warning.
+        suspects: The uid under each key that the controller has to `read` if its cache does not have it.
+    """
+
+    controller: str
+    informer: SharedInformer[KubeObject]
+    add: Callable[[str], None]
+    finalizer: str = ""
+    finalizes: bool = False
+    suspects: dict[str, str] = field(factory=dict, init=False)
+    _finalized: dict[str, str] = field(factory=dict, init=False)
+    _trackers: dict[Scope[KubeObject], _Tracker] = field(factory=dict, init=False)
+
+    def on_removed(self, change: Removed[Any]) -> None:
+        """Note that an object has left the cache. Its last state has the finalizer even if removing that has deleted it."""
+        obj = change.object
+        if not (self.finalizer and self.informer.unselected) or self._finalized.pop(obj.key, None) == obj.uid:
+            return
+        if change.final_state_unknown or self.finalizer in obj.metadata.finalizers:
+            self.suspects[obj.key] = obj.uid
+
+    def on_finalized(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Note that the controller has removed its finalizer, so that an ordinary deletion costs no request."""
+        if self.suspects.get(obj.key) == obj.uid:
+            del self.suspects[obj.key]
+        elif self.informer.unselected:
+            self._finalized[obj.key] = obj.uid
+
+    async def read(self, key: str, events: EventRecorder) -> KubeObject | QuarantinedObject | None:
+        """Ask the server about a suspect; returns the object if it is to be finalized now.
+
+        Raises:
+            InformerError: The request failed, and the key is still a suspect.
+        """
+        assert self.informer.unselected is not None
+        namespace, _, name = key.rpartition("/")
+        uid = self.suspects.pop(key)  # first, since the key may become a suspect again during the request
+        scope = self.informer.scopes.get("") or self.informer.scopes.get(namespace)
+        if scope is None:
+            return None
+        try:
+            page = await self.informer.unselected(namespace, name).list(ListOptions(resource_version="", limit=None))
+        except Exception:
+            self.suspects.setdefault(key, uid)
+            raise
+        obj = next(map(_object, page.items), None)
+        if obj is None or self.finalizer not in obj.metadata.finalizers or not scope.wanted_by:
+            return None
+        if not self.finalizes:
+            if obj.uid == uid and not scope.selects(namespace, obj.metadata.labels, uid):
+                self._warn(obj, events)
+            return None
+        if obj.metadata.deletion_timestamp is None:
+            if tracker := self._trackers.get(scope):
+                tracker.wake()
+            return None
+        self.suspects[key] = obj.uid  # until it is finalized
+        return obj
+
+    def _warn(self, obj: KubeObject | QuarantinedObject, events: EventRecorder) -> None:
+        text = (
+            f"{obj.key} is no longer selected by {self.informer.name}, but still has the finalizer {self.finalizer}."
+            " It will hang when it is deleted, unless another installation selects it now."
+            " To finalize such objects, pass unselected=True to finalizer()"
+        )
+        _log.warning("controller %s: %s", self.controller, text, extra={"controller": self.controller, "key": obj.key})
+        events.record(self.informer.resource, obj, "Unselected", text, warning=True)
+
+    async def run(self) -> None:
+        """Keep a tracker running for each scope that is synced, until cancelled."""
+        running: dict[Scope[KubeObject], asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as tasks:
+            while self.informer.unselected:
+                for namespace, scope in self.informer.scopes.items():
+                    if self.finalizes and scope.cache.synced and scope not in running:
+                        tracker = self._trackers[scope] = _Tracker(self, scope)
+                        running[scope] = tasks.create_task(tracker.run(namespace), name=f"unselected {scope.name}")
+                for scope in [scope for scope in running if not scope.wanted_by]:
+                    running.pop(scope).cancel()
+                    del self._trackers[scope]
+                await asyncio.sleep(_POLL_SECONDS)
+
+
+class _NoneLeftError(Exception):
+    """Ends a tracker's reflector."""
+
+
+@define(eq=False)
+class _Tracker:
+    """Lists the metadata of a scope without its selectors, and watches it while an unselected object has the finalizer.
+
+    It is the store of its own reflector, and keeps no objects. It reports them at once, since the controller asks the
+    server before it acts.
+    """
+
+    owner: Unselected
+    scope: Scope[KubeObject]
+    unidentifiable: int = 0
+    # What was last reported of each unselected object. A finalizer's own writes to the status must not cause another run.
+    _known: dict[str, object] = Factory(dict)
+    _unlisted: set[str] = Factory(set)
+    _wanted: asyncio.Event = Factory(asyncio.Event)
+
+    async def run(self, namespace: str) -> None:
+        assert self.owner.informer.unselected is not None
+        source, name = self.owner.informer.unselected(namespace, ""), f"{self.scope.name} without its selectors"
+        limiter = Limiter()  # one for all: a label that comes and goes must not cause a list each time
+        while True:
+            connection = ConnectionStatus(asyncio.get_running_loop().time, deadline=math.inf)
+            with suppress(_NoneLeftError):
+                await Reflector(
+                    source, self, connection=connection, recorder=Recorder(), limiter=limiter, name=name
+                ).run()
+            await self._wanted.wait()
+
+    def wake(self) -> None:
+        """List again before it rests: an object has left the cache, and a watch may not have seen that yet."""
+        self._wanted.set()
+
+    def collect(self) -> _Tracker:
+        self._wanted.clear()
+        self._unlisted = {*self._known}
+        return self
+
+    def add(self, event: Item[KubeObject] | Withheld, /) -> None:
+        key, metadata = event.key, _object(event).metadata
+        if self.owner.finalizer not in metadata.finalizers:
+            self.discard(key)
+        elif self.scope.cache.state.get(key) is None:
+            self._unlisted.discard(key)
+            state = (event.uid, metadata.deletion_timestamp, metadata.generation)
+            if metadata.deletion_timestamp is not None and state != self._known.get(key):
+                self.owner.suspects[key] = event.uid
+                self.owner.add(key)
+            self._known[key] = state
+
+    def discard(self, key: str, /) -> None:
+        self._known.pop(key, None)
+
+    async def publish(self, _resource_version: str, /) -> None:
+        for key in self._unlisted:
+            self.discard(key)
+        self._end_if_none_left()
+
+    def apply(self, event: Item[KubeObject] | Withheld | Deleted[KubeObject], /) -> None:
+        if isinstance(event, Deleted):
+            self.discard(event.key)
+        else:
+            self.add(event)
+        self._end_if_none_left()
+
+    def bookmark(self, _bookmark: Bookmark, /) -> None:
+        self._end_if_none_left()
+
+    def _end_if_none_left(self) -> None:
+        if all(self.scope.cache.state.get(key) is not None for key in self._known):
+            self._known.clear()
+            raise _NoneLeftError
+
+
+def _object(item: Item[KubeObject] | Withheld) -> KubeObject | QuarantinedObject:
+    return item.object if isinstance(item, Item) else item.entry

@@ -1,0 +1,148 @@
+"""A run waits only for the caches that it can need."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from informer import KubeObject, Resource, readiness
+from informer.controller import Context
+from informer.testing import FakeApiServer, faults, match
+from tests.controller.managing import Calls, managing, named
+from tests.controller.operating import CONFIG_MAPS, WEBSITES
+
+MONITORS = Resource("monitoring.test", "v1", "monitors", kind="Monitor")
+TENANTS = Resource("example.test", "v1", "tenants", kind="Tenant", namespaced=False)
+TROUBLES = {
+    "forbidden": faults.status_answer(403, "Forbidden", "no"),
+    "failing": faults.status_answer(500, "InternalError", "no"),
+    "slow": faults.Delay(60),
+}
+
+
+@pytest.fixture(autouse=True)
+async def websites(server: FakeApiServer) -> None:
+    for key in ("a/w", "b/w"):
+        server.create(WEBSITES, named(key))
+
+
+@pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
+@pytest.mark.parametrize("trouble", TROUBLES)
+async def test_one_namespace(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, resource: Resource, trouble: str
+) -> None:
+    """When one namespace cannot be listed, it should hold up only its own keys, and the log and readiness name it."""
+    fault, runs = server.faults.add(match("list", resource, namespace="b"), TROUBLES[trouble], times=None), Calls()
+    async with managing(server.api_client(), elect=True) as manager:
+        own, owned = (manager.factory.informer(one, namespace=["a", "b"]) for one in (WEBSITES, CONFIG_MAPS))
+        controller = manager.controller(own, runs).owns(owned)
+        await asyncio.sleep(35 if trouble == "slow" else 8)
+        controller.add("b/w")
+        await asyncio.sleep(1)
+        assert runs == ["a/w"]
+        assert f"{resource} (ns=b) is not synced" in caplog.text
+        assert readiness(own, owned)[0] == 503
+        server.faults.remove(fault)
+        await asyncio.sleep(40)
+        assert "b/w" in runs
+    assert "ERROR" not in caplog.text
+
+
+@pytest.mark.parametrize("why", ["handler", "cluster-scoped", "unnamed", "every namespace"])
+async def test_what_every_run_can_need(server: FakeApiServer, why: str) -> None:
+    """When any run can need what is missing, it should hold up all of them, and the replica should not take the lease."""
+    server.add_resource(TENANTS)
+    server.create(TENANTS, {"metadata": {"name": "t"}})
+    server.forbid(CONFIG_MAPS, namespace=None if why == "every namespace" else "b")
+    runs = Calls()
+    async with managing(server.api_client(), elect=True) as manager:
+        ask = manager.factory.informer
+        manager.controller(ask(TENANTS) if why == "cluster-scoped" else ask(WEBSITES, namespace=["a", "b"]), runs)
+        other = ask(CONFIG_MAPS, namespace="b" if why == "unnamed" else ["a", "b"])
+        if why == "handler":
+            other.add_handler(on_add=lambda _: None)
+        await asyncio.sleep(45)
+        assert (runs, manager.leads) == ([], False)
+        server.allow(CONFIG_MAPS)
+        await asyncio.sleep(65)
+        assert runs
+
+
+async def test_an_informer_of_another_controller(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When only another controller names a forbidden kind, it should hold up only that one, even after a write to it."""
+    server.forbid(CONFIG_MAPS, "list")
+    others = Calls()
+
+    async def reconcile(obj: KubeObject, context: Context) -> None:
+        await context.apply(CONFIG_MAPS, named(obj.key))
+
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(WEBSITES), reconcile)
+        manager.controller(manager.factory.informer(CONFIG_MAPS), others)
+        await asyncio.sleep(30)
+        assert (len(server.objects(CONFIG_MAPS)), others) == (2, [])
+        assert "have not seen" not in caplog.text
+        server.allow(CONFIG_MAPS)
+        await asyncio.sleep(65)
+        assert {*others} == {"a/w", "b/w"}
+
+
+async def test_a_change_that_cannot_be_mapped(server: FakeApiServer) -> None:
+    """When the function of `watches` reads all namespaces and one is missing, the change should still cause its run."""
+    server.forbid(WEBSITES, namespace="b")
+    runs = Calls()
+    async with managing(server.api_client()) as manager:
+        own = manager.factory.informer(WEBSITES, namespace=["a", "b"])
+        manager.controller(own, runs).watches(manager.factory.informer(CONFIG_MAPS), lambda _: own.lister.keys())
+        await asyncio.sleep(20)
+        server.create(CONFIG_MAPS, named("a/c"))
+        await asyncio.sleep(20)
+        assert runs == ["a/w", "a/w"]
+
+
+@pytest.mark.parametrize("end", ["synced", "removed"])
+async def test_a_namespace_is_added(server: FakeApiServer, end: str) -> None:
+    """When a namespace is added to two informers, its keys should wait for both, unless the slower one drops it."""
+    server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
+    runs = Calls()
+    async with managing(server.api_client()) as manager:
+        own, owned = (manager.factory.informer(one, namespace=["a"]) for one in (WEBSITES, CONFIG_MAPS))
+        manager.controller(own, runs).owns(owned)
+        await asyncio.sleep(1)
+        adding = asyncio.gather(own.add_namespace("b"), owned.add_namespace("b"), return_exceptions=True)
+        await asyncio.sleep(10)
+        assert runs == ["a/w"]
+        if end == "removed":
+            await owned.remove_namespace("b")
+        await adding
+        await asyncio.sleep(6)
+        assert runs == ["a/w", "b/w"]
+
+
+@pytest.mark.parametrize("optional", [True, False])
+async def test_a_kind_that_is_not_installed(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, optional: bool
+) -> None:
+    """When a kind is missing, it should hold up all runs unless it is optional; every key should run once it is installed."""
+    seen: list[bool] = []
+
+    async def reconcile(*_: Any) -> None:
+        seen.append(monitors.health.installed)
+
+    async with managing(server.api_client(), elect=True) as manager:
+        monitors = manager.factory.informer(MONITORS, optional=optional)
+        manager.controller(manager.factory.informer(WEBSITES, namespace="a"), reconcile)
+        manager.controller(monitors, Calls())
+        await asyncio.sleep(10)
+        assert ("optional=True" in caplog.text) is not optional
+        server.add_resource(MONITORS)
+        await asyncio.sleep(60)
+        assert seen == ([False, True] if optional else [True])
+        server.remove_resource(MONITORS)
+        await asyncio.sleep(10)
+        seen.clear()
+        server.create(WEBSITES, named("a/new"))
+        await asyncio.sleep(1)
+        assert seen == [not optional]

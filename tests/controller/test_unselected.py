@@ -1,0 +1,153 @@
+"""Objects that leave a controller's selection with its finalizer on them."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+from informer import KubeObject, QuarantinedObject, Resource, Shard, SharedInformer, checks
+from informer.controller import Context, RetryError
+from informer.testing import FakeApiServer, faults, match
+from tests.controller.managing import Calls, managing, named
+from tests.controller.operating import EVENTS, WEBSITES
+
+FINALIZER = "example.test/dns"
+PODS = Resource("", "v1", "pods", kind="Pod")
+
+
+@asynccontextmanager
+async def finalizing(
+    server: FakeApiServer, finalize: Any, *, unselected: bool = True, **selection: Any
+) -> AsyncIterator[SharedInformer[KubeObject]]:
+    async with managing(server.api_client()) as manager:
+        informer = manager.factory.informer(WEBSITES, label_selector="ours", **selection)
+        manager.controller(informer, Calls()).finalizer(FINALIZER, finalize, unselected=unselected)
+        await asyncio.sleep(2)
+        yield informer
+
+
+def create(server: FakeApiServer, name: str = "w") -> None:
+    server.create(WEBSITES, named(f"a/{name}", labels={"ours": "yes"}))
+
+
+def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any) -> None:
+    server.patch(WEBSITES, name, {"metadata": {"labels": {"ours": value}, **more}}, namespace="a")
+
+
+async def test_the_warning(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When an object leaves without the option, it should get one warning and an Event, unless its finalizer went too."""
+    for name in ("w", "freed", "deleted"):
+        create(server, name)
+    calls = Calls()
+    async with finalizing(server, calls, unselected=False):
+        label(server, None)
+        label(server, None, "freed", finalizers=None)
+        server.delete(WEBSITES, "deleted", namespace="a")
+        await asyncio.sleep(5)
+        server.delete(WEBSITES, "w", namespace="a")
+        await asyncio.sleep(60)
+    assert calls == ["a/deleted"]
+    assert caplog.text.count("unselected=True") == 1
+    (event,) = server.objects(EVENTS)
+    assert event["involvedObject"]["name"] == "w"
+    assert "unselected=True" in event["message"]
+
+
+async def test_finalized_and_its_cost(server: FakeApiServer) -> None:
+    """When an object has left, it should be finalized only once deleted; before and after, nothing more is watched."""
+    create(server)
+    create(server, "plain")
+    calls = Calls()
+    async with finalizing(server, calls):
+        server.delete(WEBSITES, "plain", namespace="a")
+        await asyncio.sleep(100)
+        assert (len(server.lists(WEBSITES)), len(server.watches(WEBSITES))) == (2, 1)
+        label(server, None)
+        await asyncio.sleep(100)
+        assert (calls, server.open_watches(WEBSITES)) == (["a/plain"], 2)
+        server.delete(WEBSITES, "w", namespace="a")
+        await asyncio.sleep(2)
+        assert (calls, server.objects(WEBSITES), server.open_watches(WEBSITES)) == (["a/plain", "a/w"], [], 1)
+
+
+async def test_after_a_restart(server: FakeApiServer) -> None:
+    """When such objects were deleted before the start, `finalize` should get them whole and checked, and back off."""
+    for name, timeout in (("good", "1m"), ("bad", "1")):
+        server.create(WEBSITES, named(f"a/{name}", finalizers=[FINALIZER]) | {"spec": {"timeout": timeout}})
+        server.delete(WEBSITES, name, namespace="a")
+    got: list[str] = []
+
+    async def finalize(obj: Any, context: Context) -> None:
+        got.append("withheld" if isinstance(obj, QuarantinedObject) else obj["spec"]["timeout"])
+        if obj.name == "good" and context.failures < 6:
+            await context.patch({"metadata": {"annotations": {"attempt": str(context.failures)}}})
+            raise RetryError("not yet")
+
+    async with finalizing(server, finalize, checks=[checks.duration("spec.timeout")]):
+        assert len(server.objects(WEBSITES)) == 1
+        await asyncio.sleep(120)
+    assert (sorted(got), server.objects(WEBSITES)) == (["1m"] * 7 + ["withheld"], [])
+
+
+@pytest.mark.parametrize("namespace", ["a", ["a", "b"]], ids=str)
+async def test_what_is_never_touched(server: FakeApiServer, namespace: Any) -> None:
+    """When objects are of another shard, or of a namespace that is not followed, they should be left alone."""
+    shard, calls = Shard(0, 2), Calls()
+    keys = [f"{where}/w{number}" for where in "abcd" for number in range(12)]
+    uids = {key: server.create(WEBSITES, named(key, finalizers=[FINALIZER]))["metadata"]["uid"] for key in keys}
+    async with finalizing(server, calls, namespace=namespace, shard=shard) as informer:
+        if namespace != "a":
+            await informer.remove_namespace("b")
+            await informer.add_namespace("c")
+        for key in keys:
+            server.delete(WEBSITES, key[2:], namespace=key[0])
+        await asyncio.sleep(30)
+    assert sorted(calls) == sorted(
+        key for key in keys if key[0] in ("a" if namespace == "a" else "ac") and shard.has(uids[key])
+    )
+
+
+async def test_a_field_selector(server: FakeApiServer) -> None:
+    """When a pod has left a selected phase, it should be finalized, but not by the agent of another node."""
+    server.add_resource(PODS)
+    for node in ("here", "there"):
+        server.create(PODS, named(f"a/{node}", finalizers=[FINALIZER]) | {"spec": {"nodeName": node}})
+        server.delete(PODS, node, namespace="a")
+    calls = Calls()
+    async with managing(server.api_client()) as manager:
+        pods = manager.factory.informer(PODS, field_selector="status.phase=Running,spec.nodeName=here")
+        manager.controller(pods, Calls()).finalizer(FINALIZER, calls, unselected=True)
+        await asyncio.sleep(5)
+    assert calls == ["a/here"]
+
+
+@pytest.mark.parametrize("seed", range(8))
+async def test_any_history(server: FakeApiServer, seed: int) -> None:
+    """When labels come and go among deletions, lost watches and failures, it should finalize all that is deleted and nothing else."""
+    rng, calls, deleted = random.Random(seed), Calls(), set()
+    for name in "uvwxyz":
+        create(server, name)
+    async with finalizing(server, calls):
+        for _ in range(30):
+            name = rng.choice([one["metadata"]["name"] for one in server.objects(WEBSITES)] or [""])
+            match name and rng.choice(["on", "off", "off", "delete", "expire", "fail", "slow"]):
+                case "on" | "off" as step:
+                    label(server, "yes" if step == "on" else None, name)
+                case "delete":
+                    server.delete(WEBSITES, name, namespace="a")
+                    deleted.add(f"a/{name}")
+                case "expire":
+                    server.expire_watches(WEBSITES)
+                case "fail":
+                    server.faults.add(match("list", WEBSITES), faults.status_answer(500, "InternalError", "no"))
+                case "slow":
+                    server.faults.add(match(rng.choice(["list", "patch", "watch"]), WEBSITES), faults.Delay(3))
+            await asyncio.sleep(rng.choice([0, 0, 0.01, 1, 20]))
+        await asyncio.sleep(600)
+    assert {*calls} == deleted
+    assert len(server.objects(WEBSITES)) == 6 - len(deleted)
