@@ -7,13 +7,15 @@ beside its value, so T needs no metadata of its own, and an unreadable object st
 from __future__ import annotations
 
 import builtins
-from collections.abc import AsyncIterator, Mapping, Sequence
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
 from attrs import field, frozen
 from msgspec import Struct
 
+from informer._aio import TimeSlice
 from informer.objects import describe_value
 from informer.problems import QuarantinedObject
 from informer.resource import Resource
@@ -148,7 +150,8 @@ class ListerWatcher(Protocol[T_co]):
     """A source of objects. Nothing to open or close between calls: a connection belongs to the context of `watch()`.
 
     It may also have the members `selects`, `shard` and `metadata_only` of `ApiListerWatcher`, and one that wraps another should
-    pass them on: without them, `SharedInformer.selects()` cannot tell.
+    pass them on: without them, `SharedInformer.selects()` cannot tell. Its `list` may also take `on_item`, as that of
+    `ApiListerWatcher` does: without it, a whole page is in memory before the first of its objects is decoded.
     """
 
     @property
@@ -171,3 +174,18 @@ class ListerWatcher(Protocol[T_co]):
 
 
 Items: TypeAlias = builtins.list[Item[T_co] | Withheld]
+OnItem: TypeAlias = Callable[[Item[T_co] | Withheld], None]
+
+
+async def list_each(source: ListerWatcher[T_co], options: ListOptions, on_item: OnItem[T_co]) -> Page[T_co]:
+    """Fetch a page, call `on_item` with each item as early as the source allows, and return the page without items."""
+    fetch: Callable[..., Awaitable[Page[T_co]]] = source.list
+    # Only a method that names the argument: a wrapper that passes on `**kwargs` expects to find the items in the page.
+    streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
+    page = await (fetch(options, on_item=on_item) if streams else fetch(options))
+    time_slice = TimeSlice()
+    for item in page.items:
+        if time_slice.expired():
+            await time_slice.yield_to_loop()
+        on_item(item)
+    return Page([], page.resource_version, page.continue_token, page.unidentifiable)

@@ -42,6 +42,7 @@ from informer.listerwatcher import (
     Page,
     WatchOptions,
     Withheld,
+    list_each,
 )
 from informer.metrics import Recorder
 from informer.problems import excerpt
@@ -352,11 +353,20 @@ class Reflector(Generic[T]):
         return await self._fetch_pages(ListOptions(resource_version="", limit=None))
 
     async def _fetch_pages(self, options: ListOptions) -> tuple[PendingList[T], str]:
-        pending, seen, time_slice = self._store.collect(), _SeenPages(), TimeSlice()
+        pending, seen = self._store.collect(), _SeenPages()
         version = None
+
+        def add(item: Item[T] | Withheld) -> None:
+            if seen.first_key is None:
+                seen.first_key = item.key
+            try:  # as `store_errors()`, which would cost time for each object
+                pending.add(item)
+            except Exception as error:
+                raise StoreError from error
+
         while True:
             try:
-                page = await self._source.list(options)
+                page = await list_each(self._source, options, add)
             except ApiError as error:
                 if error.expired and options.continue_token and options.limit is not None:
                     raise _TokenExpiredError(str(error)) from error
@@ -364,12 +374,7 @@ class Reflector(Generic[T]):
             self._state.on_page(more=bool(page.continue_token))
             seen.add(page, self._state.name)
             version = page.resource_version if version is None else version
-            with store_errors():
-                pending.unidentifiable += page.unidentifiable
-                for event in page.items:
-                    pending.add(event)
-                    if time_slice.expired():
-                        await time_slice.yield_to_loop()
+            pending.unidentifiable += page.unidentifiable
             if not page.continue_token:
                 return pending, version
             options = ListOptions(limit=options.limit, continue_token=page.continue_token)
@@ -512,6 +517,7 @@ class _SeenPages:
     tokens: set[str] = Factory(set)
     first_keys: set[str] = Factory(set)
     empty: int = 0
+    first_key: str | None = None  # of the page that is arriving
 
     def add(self, page: Page[T], name: str) -> None:
         """Add a page.
@@ -519,7 +525,7 @@ class _SeenPages:
         Raises:
             ApiError: it begins like an earlier one, has the same token, or is one empty page too many.
         """
-        first_key = page.items[0].key if page.items else None
+        first_key, self.first_key = self.first_key, None
         self.empty += first_key is None
         if page.continue_token in self.tokens or first_key in self.first_keys or self.empty >= EMPTY_PAGES:
             message = f"list {name}: the server repeats itself after {len(self.tokens)} pages"

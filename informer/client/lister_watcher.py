@@ -14,10 +14,13 @@ from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanage
 from functools import partial
 from typing import Any, Protocol
 
+from attrs import evolve
+
 from informer._aio import TimeSlice
 from informer.client import credentials, decoder, transport
 from informer.client.api_client import find_api_client
 from informer.client.decoder import ItemDecoder, has_usable_key
+from informer.client.list_reader import ListReader
 from informer.client.shard import Shard, require_shard
 from informer.codec import metadata, raw_json
 from informer.errors import ApiError, StreamBrokenError
@@ -26,7 +29,9 @@ from informer.listerwatcher import (
     Bookmark,
     Deleted,
     Event,
+    Items,
     ListOptions,
+    OnItem,
     Page,
     WatchOptions,
 )
@@ -43,10 +48,6 @@ LIST_FIRST_BYTE = 65.0
 WATCH_FIRST_BYTE = 30.0
 """Seconds until a watch is open."""
 
-FOREIGN_PAUSE = 0.1
-"""Seconds for which a watch is not read after it has brought other shards' objects, which the server should not have sent."""
-
-_FREED_AT_ONCE = 16 << 20
 _JSON = "application/json"
 # Ask for `as=PartialObjectMetadataList`, and a server sends the items of a list so.
 _METADATA_ONLY = "application/json;as={};g=meta.k8s.io;v=v1"
@@ -152,13 +153,27 @@ class ApiListerWatcher:
         known = {"labelSelector", "shardSelector"} if uid else {"labelSelector"}
         return None if self._selectors.keys() - known else True
 
-    async def list(self, options: ListOptions, /) -> Page[KubeObject]:
+    async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
         """One page. O(bytes), in slices of a few milliseconds.
+
+        Args:
+            options: which page.
+            on_item: gets each item as soon as it has arrived, and the page then has none: what it does not keep takes no
+                memory. After an error, the items so far are no complete page.
 
         Raises:
             AnswerTooLargeError: the answer is larger than 256 MiB; smaller ones bring the same objects.
             ApiError: the server refused, did not answer in time, or answered something that is no list.
         """
+        items: Items[KubeObject] = []
+        try:
+            return evolve(await self._list(options, items.append if on_item is None else on_item), items=items)
+        except ApiError as error:
+            items.clear()
+            _clear_frames(error)
+            raise
+
+    async def _list(self, options: ListOptions, on_item: OnItem[KubeObject]) -> Page[KubeObject]:
         query = dict(self._selectors)
         if options.limit is not None:
             query["limit"] = str(options.limit)
@@ -166,19 +181,11 @@ class ApiListerWatcher:
             query["continue"] = options.continue_token  # alone: the server refuses a resource version beside it
         elif options.resource_version is not None:
             query["resourceVersion"] = options.resource_version
-        with transport.errors_as_api_error(f"list {self._resource}", LIST_TIMEOUT):
-            headers = {"Accept": _METADATA_ONLY.format("PartialObjectMetadataList") if self._metadata_only else _JSON}
-            request = self._get("list", query, first_byte=LIST_FIRST_BYTE, headers=headers)
-            async with asyncio.timeout(LIST_TIMEOUT), request as response:
-                body = await transport.read_body(response, f"list {self._resource}")
-        try:
-            page = await decoder.read_page(body, self._decoder)
-        except ApiError as error:
-            body = bytearray()
-            _clear_frames(error)
-            raise
-        await _free(body)
-        return page
+        headers = {"Accept": _METADATA_ONLY.format("PartialObjectMetadataList") if self._metadata_only else _JSON}
+        began = asyncio.get_running_loop().time()
+        async with self._get("list", query, first_byte=LIST_FIRST_BYTE, headers=headers) as response:
+            body = transport.Body(response, f"list {self._resource}", seconds=LIST_TIMEOUT, since=began)
+            return await ListReader(body.read, self._decoder, on_item).read()
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[KubeObject]]]:
         """An open stream of changes after `options.resource_version`.
@@ -214,11 +221,10 @@ class ApiListerWatcher:
     async def _events(self, response: Any) -> AsyncGenerator[Event[KubeObject], None]:
         lines = transport.Lines(response, self._max_object_bytes, f"watch {self._resource}")
         decode_fast, shard, time_slice = self._decoder.decode_fast, self._decoder.shard, TimeSlice()
+        batching = transport.Batching(response)
         while await lines.more():
-            foreign = False
             for data, start, end in lines:
                 if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
-                    foreign = True
                     continue
                 raw = raw_json.split_event_fast(data, start, end)
                 event: Event[KubeObject] | None = None if raw is None else decode_fast(raw)
@@ -228,10 +234,7 @@ class ApiListerWatcher:
                     continue
                 if shard is None or isinstance(event, Bookmark) or shard.has(event.uid):
                     yield event
-                else:
-                    foreign = True
-            if foreign and lines.all_read:
-                await transport.let_arrive(response, FOREIGN_PAUSE)
+            batching.note(lines.delivered)
             if time_slice.expired():  # a stream may bring nothing but other shards' objects, which go no further
                 await time_slice.yield_to_loop()
         rest = lines.fragment
@@ -352,13 +355,6 @@ class ApiListerWatcher:
         """True unless it was the last one logged: a long outage has many attempts."""
         before, self._logged_refresh_error = self._logged_refresh_error, repr(error)
         return self._logged_refresh_error != before
-
-
-async def _free(body: bytearray) -> None:
-    """Give a large answer back in halves, which is what a bytearray can: 160 MB at once hold the event loop for 25 ms."""
-    while len(body) > _FREED_AT_ONCE:
-        del body[len(body) // 2 - 1 :]
-        await asyncio.sleep(0)
 
 
 def _clear_frames(error: BaseException) -> None:

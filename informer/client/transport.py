@@ -6,8 +6,10 @@ aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `Ap
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import socket
+import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from email.utils import parsedate_to_datetime
@@ -28,8 +30,17 @@ _MESSAGE_CHARACTERS = 1000
 _BATCH = 64 << 10
 _REASON_CHARACTERS = 100
 PAGE_BYTES = 256 << 20
-"""How large one answer to a LIST may be. A server that is asked for any version ignores the limit and sends everything at once; a
-large cluster would fill memory with it, and then run into `LIST_TIMEOUT`."""
+"""How large one answer to a LIST may be, so that one without an end cannot fill memory."""
+
+BUSY_RATE = 200
+"""Events a second from which a watch is read in batches."""
+BUSY_DELAY = 0.018
+"""Seconds for which a batch is collected."""
+BUSY_BYTES = 128 << 10
+"""A batch of this size is read at once."""
+_BUSY_EVENTS = 5  # the rate is taken over at least so many: the few writes of one reconciliation are no busy stream
+# Linux wakes a waiting reader when the mark is lowered, since 4.18. Elsewhere events might wait for the next one.
+_HAS_LOW_WATER_MARK = sys.platform == "linux" and [*map(int, re.findall(r"\d+", os.uname().release))] >= [4, 18]
 
 
 @contextmanager
@@ -106,24 +117,43 @@ async def get(
             response.close()
 
 
-async def read_body(response: Any, what: str = "GET") -> bytearray:
-    """The whole body, in one buffer that grows: a list of chunks to join would need the memory twice.
+class Body:
+    """The body of a response, a part at a time.
 
-    Raises:
-        AnswerTooLargeError: more than `PAGE_BYTES`.
+    Args:
+        response: from `get`.
+        what: names the request in errors.
+        seconds: how long the server may take in all. The reader's time between two parts does not count.
+        since: the loop's time of the request.
     """
-    body = bytearray()
-    try:
-        while len(body) <= PAGE_BYTES and (chunk := await response.content.readany()):
-            body += chunk
-    except BaseException:
-        body.clear()  # the error is kept as the last one, and this frame with it
-        raise
-    if len(body) > PAGE_BYTES:
-        body.clear()
-        message = f"{what}: the answer is larger than {PAGE_BYTES} bytes; smaller ones bring the same objects"
-        raise AnswerTooLargeError(message, reason="AnswerTooLarge")
-    return body
+
+    def __init__(self, response: Any, what: str, *, seconds: float, since: float) -> None:
+        self._content = response.content
+        self._what = what
+        self._seconds = seconds
+        self._clock = asyncio.get_running_loop().time
+        self._waited = self._clock() - since
+        self._size = 0
+
+    async def read(self) -> bytes:
+        """Return the next bytes, and none at the end.
+
+        Raises:
+            AnswerTooLargeError: more than `PAGE_BYTES` in all.
+            ApiError: the connection broke, or the time is over.
+        """
+        with errors_as_api_error(self._what, self._seconds):
+            chunk: bytes = self._content.read_nowait(_BATCH)
+            if not chunk:
+                began = self._clock()
+                async with asyncio.timeout(self._seconds - self._waited):
+                    chunk = await self._content.read(_BATCH)
+                self._waited += self._clock() - began
+        self._size += len(chunk)
+        if self._size > PAGE_BYTES:
+            message = f"{self._what}: the answer is larger than {PAGE_BYTES} bytes; smaller ones bring the same objects"
+            raise AnswerTooLargeError(message, reason="AnswerTooLarge")
+        return chunk
 
 
 @contextmanager
@@ -142,17 +172,36 @@ def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
         timer.cancel()
 
 
-async def let_arrive(response: Any, seconds: float) -> None:
-    """Leave what arrives to the kernel for a moment: to read each event by itself costs several times the event."""
-    transport = response.connection.transport if response.connection is not None else None
-    if transport is None or transport.is_closing():
-        return
-    transport.pause_reading()
-    try:
-        await asyncio.sleep(seconds)
-    finally:
-        if not transport.is_closing():  # asyncio's for TLS raises an AttributeError then
-            transport.resume_reading()
+class Batching:
+    """Has the kernel collect the events of a busy stream: to wake up for each one costs more than the event itself.
+
+    A socket with a low-water mark is readable once that much has arrived, or the connection has ended. So a burst is read at
+    full speed, and the server never waits for us. With `pause_reading` it would, and over TLS each event would still wake the loop.
+    """
+
+    def __init__(self, response: Any) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._transport = _transport_of(response) if _HAS_LOW_WATER_MARK else None
+        self._events, self._since = 0, self._loop.time()
+        self._collecting = False
+
+    def note(self, events: int) -> None:
+        """Note that so many events have come in all; if the latest came fast, collect the next for `BUSY_DELAY`."""
+        count = events - self._events
+        if count < _BUSY_EVENTS or self._collecting:
+            return
+        now = self._loop.time()
+        if count >= BUSY_RATE * (now - self._since):
+            self._wake_at(BUSY_BYTES)
+            # Never cancelled: the connection may serve another request by then.
+            self._loop.call_later(BUSY_DELAY, self._wake_at, 1)
+        self._events, self._since = events, now
+
+    def _wake_at(self, size: int) -> None:
+        self._collecting = size > 1
+        if (sock := _socket_of(self._transport)) is not None:
+            with suppress(OSError):  # the connection may be gone already
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
 
 class Lines:
@@ -175,21 +224,12 @@ class Lines:
         self._size = 0
         self._data = b""
         self._at = 0
-        self._latest = self._before = 0  # bytes of the last two reads
         self.delivered = 0
 
     @property
     def fragment(self) -> bytes:
         """The bytes after the last complete line."""
         return b"".join((*self._parts, self._data[self._at :]))
-
-    @property
-    def all_read(self) -> bool:
-        """True when the last read took everything that had arrived.
-
-        After a full one there may be more: an event loop takes 256 KiB at a time from the kernel, which may have megabytes.
-        """
-        return max(self._latest, self._before) < _BATCH
 
     async def more(self) -> bool:
         """Read until there is a whole line; False at the end of the stream.
@@ -242,7 +282,6 @@ class Lines:
         except Exception:
             with errors_as_api_error(self._what, 0):  # entered only now: around each read it cost 10,000 instructions
                 raise
-        self._latest, self._before = len(chunk), self._latest
         return chunk
 
     def _too_large(self, line: bytes) -> ItemTooLargeError:
@@ -335,10 +374,17 @@ async def _read_some(response: Any) -> bytes:
     return bytes(body[:ERROR_BYTES])
 
 
+def _transport_of(response: Any) -> Any:
+    return None if response.connection is None else response.connection.transport
+
+
+def _socket_of(transport: Any) -> Any:
+    return None if transport is None or transport.is_closing() else transport.get_extra_info("socket")
+
+
 def _keep_alive(response: Any) -> None:
     """Let the kernel notice a peer that vanished (half-open connections behind proxies, kubernetes#65012)."""
-    transport = response.connection.transport if response.connection is not None else None
-    sock = transport.get_extra_info("socket") if transport is not None else None
+    sock = _socket_of(_transport_of(response))
     if sock is None:
         return
     with suppress(OSError):  # the connection may be gone already, or be no TCP

@@ -9,15 +9,70 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from itertools import accumulate
 
 # A whole string, or one structural byte. The last alternative is a quote whose string has no end.
 # Possessive, because the notes for going back would take 2 GB over a string of 16 million escapes.
 _TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[{}\[\],:]|"', re.DOTALL)
 _CLOSES = {ord("}"): ord("{"), ord("]"): ord("[")}
+_REST_OF_STRING = rb'[^"\\]*+(?:\\.[^"\\]*+)*+'
+_IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
+_IN_BRACKETS = re.compile(rb'(?:[^"{}\[\]]++|"%b")*+' % _REST_OF_STRING, re.DOTALL)
+_OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
+_ESCAPED = re.compile(rb'\\[\\"]')
+_STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")  # 1 and -1
+_NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'{[]}"')
 
 
 class ScanError(ValueError):
     """The brackets do not match, or the text is no object or list at all."""
+
+
+class Scanner:
+    """Finds the end of one element of a list, in a text that begins with it and is still growing.
+
+    Attributes:
+        at: how far it has read.
+    """
+
+    def __init__(self) -> None:
+        self.at = 0
+        self._open = bytearray()
+        self._in_string = False
+
+    def find_end(self, data: bytearray, until: int) -> bool:
+        """Read on, up to `until`; True when `at` is the comma or the bracket after the element.
+
+        Raises:
+            ScanError: the brackets do not match.
+        """
+        until = min(until, len(data))
+        while True:
+            skip = _IN_STRING if self._in_string else _IN_BRACKETS if self._open else _OUTSIDE
+            skipped = skip.match(data, self.at, until)
+            assert skipped is not None
+            self.at = skipped.end()
+            if self.at == until or (byte := data[self.at]) == ord("\\"):  # half of an escape
+                return False
+            if byte == ord('"'):
+                self._in_string = not self._in_string
+            elif byte in b"{[":
+                self._open.append(byte)
+            elif not self._open:
+                return True
+            elif self._open.pop() != _CLOSES[byte]:
+                raise ScanError(f"a bracket at byte {self.at} of an item closes nothing")
+            self.at += 1
+
+
+def deeper_than(limit: int, text: bytes) -> bool:
+    """True when more than `limit` brackets are open at some place."""
+    # Most texts have fewer than that in all. `replace` counts those of a pod in 1.7 µs, `count` in 9.
+    if len(text) - len(text.replace(b"{", b"").replace(b"[", b"")) <= limit:
+        return False
+    steps = _ESCAPED.sub(b"", text).translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
+    outside_strings = b"".join(steps.split(b'"')[::2])
+    return max(accumulate(memoryview(outside_strings).cast("b")), default=0) > limit
 
 
 def members(data: bytes | bytearray | memoryview) -> dict[str, memoryview]:

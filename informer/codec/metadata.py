@@ -12,7 +12,7 @@ from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
 from informer.codec import brackets
-from informer.codec.raw_json import DECODE_ERRORS, loosely, text_of, texts_of
+from informer.codec.raw_json import DECODE_ERRORS, MAX_DEPTH, loosely, text_of, texts_of
 
 _ABSENT = Raw(b"")
 _NO_LABELS: Mapping[str, str] = {}
@@ -136,6 +136,8 @@ def read_head(raw: bytes) -> Head | None:
         meta: _WireHeadMeta = _head(raw).metadata
         labels = read_labels(bytes(meta.labels)) if meta.labels else _NO_LABELS
     except DECODE_ERRORS:
+        return None
+    if brackets.deeper_than(MAX_DEPTH, raw):
         return None
     return Head(meta.name, meta.namespace, meta.uid, meta.resource_version, labels, meta.managed_fields)
 

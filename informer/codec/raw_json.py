@@ -20,6 +20,9 @@ T = TypeVar("T")
 # Everything msgspec raises over bytes it does not like. RecursionError: nesting deeper than the interpreter's limit.
 DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
+MAX_DEPTH = 768
+"""How deeply a readable object may be nested. Python 3.11 stops at 1,000 levels less its stack, later ones far beyond."""
+
 
 class WireError(ValueError):
     """Bytes that are not what the Kubernetes API promises."""
@@ -66,7 +69,6 @@ _list = msgspec.json.Decoder(_WireList).decode
 _event = msgspec.json.Decoder(_WireEvent).decode
 _any = msgspec.json.Decoder().decode
 _raw_any = msgspec.json.Decoder(Raw).decode
-_elements = msgspec.json.Decoder(list[Raw]).decode
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
@@ -135,14 +137,6 @@ def split_event_fast(data: bytes, start: int, end: int) -> bytes | None:
     return None
 
 
-def split_elements(text: bytes) -> Sequence[bytes] | None:
-    """Return the JSON texts that stand here with commas between them; None when it is anything else."""
-    try:
-        return [bytes(element) for element in _elements(b"[%b]" % text)]
-    except DECODE_ERRORS:
-        return None
-
-
 def text_problem(raw: bytes) -> str | None:
     """Why these bytes are no JSON text in UTF-8, or None. msgspec does not look inside the strings it skips."""
     if raw.isascii():
@@ -156,10 +150,10 @@ def text_problem(raw: bytes) -> str | None:
 
 def json_problem(raw: bytes) -> str | None:
     """Why these bytes are no JSON text for a strict reader, or None. O(size): for bytes already under suspicion."""
+    if brackets.deeper_than(MAX_DEPTH, raw):
+        return f"nested too deeply: more than {MAX_DEPTH} levels"
     try:
         _raw_any(raw)
-    except RecursionError:
-        return "nested too deeply"
     except DECODE_ERRORS as error:
         return f"not valid JSON: {error}"
     return None

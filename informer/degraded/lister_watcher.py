@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import builtins
 import logging
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
@@ -12,7 +11,6 @@ from typing import Any, Generic, TypeVar, cast, overload
 
 from attrs import define, field
 
-from informer._aio import TimeSlice
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
 from informer.degraded.quarantine import Quarantine, Transition
 from informer.degraded.validator import Validator
@@ -21,11 +19,14 @@ from informer.listerwatcher import (
     Deleted,
     Event,
     Item,
+    Items,
     ListerWatcher,
     ListOptions,
+    OnItem,
     Page,
     WatchOptions,
     Withheld,
+    list_each,
 )
 from informer.objects import KubeObject, content_digest
 from informer.resource import Resource
@@ -138,8 +139,8 @@ class DegradedListerWatcher(Generic[T_co]):
         """The bad objects."""
         return self._quarantine
 
-    async def list(self, options: ListOptions, /) -> Page[T_co]:
-        """One page, checked in slices of a few milliseconds.
+    async def list(self, options: ListOptions, /, *, on_item: OnItem[T_co] | None = None) -> Page[T_co]:
+        """One page, checked in slices of a few milliseconds; `on_item` as in `ApiListerWatcher.list`.
 
         The last page of a LIST completes it: entries that it has not brought are gone. A LIST whose further pages are never
         asked for changes nothing about the others, and neither does one that begins in the middle.
@@ -153,10 +154,19 @@ class DegradedListerWatcher(Generic[T_co]):
         else:
             self._quarantine.log_pending()  # what an earlier LIST has found before it died
             so_far = _ListSoFar(self._quarantine.mark())
+        items: Items[T_co] = []
+        hand_on = items.append if on_item is None else on_item
+
+        def validate(item: Item[KubeObject] | Withheld) -> None:
+            checked = self._validate(item)
+            if so_far is not None:
+                so_far.add(checked)
+            hand_on(checked)
+
         try:
-            page = await self._source.list(options)
-            items = await self._validate_page(page, so_far)
+            page = await list_each(self._source, options, validate)
         except BaseException:
+            items.clear()  # the error may be kept, and this frame with it
             self._quarantine.log_pending()
             raise
         if page.continue_token:
@@ -165,20 +175,6 @@ class DegradedListerWatcher(Generic[T_co]):
         else:
             self._complete(so_far)
         return Page(items, page.resource_version, page.continue_token, page.unidentifiable)
-
-    async def _validate_page(
-        self, page: Page[KubeObject], so_far: _ListSoFar | None
-    ) -> builtins.list[Item[T_co] | Withheld]:
-        time_slice = TimeSlice()
-        items: builtins.list[Item[T_co] | Withheld] = []
-        for item in page.items:
-            if time_slice.expired():
-                await time_slice.yield_to_loop()
-            checked = self._validate(item)
-            if so_far is not None:
-                so_far.add(checked)
-            items.append(checked)
-        return items
 
     def _remember(self, token: str, so_far: _ListSoFar) -> None:
         # By token, since several consumers may list at a time; a page may be asked for twice, so tokens are not used up.

@@ -5,15 +5,17 @@ import tracemalloc
 from collections.abc import Sequence
 from itertools import permutations
 from typing import Any
+from unittest import mock
 
 import pytest
+from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Withheld
-from informer.client import decoder
 from informer.client.decoder import ItemDecoder
-from informer.codec import raw_json
+from informer.client.list_reader import ListReader
+from informer.codec import brackets, raw_json
 from informer.listerwatcher import Item, Page
 from informer.testing import run
 from tests.codec.test_raw_json import HOSTILE
@@ -47,15 +49,22 @@ def body(*items: bytes, after: bytes = b"\n", order: Sequence[str] = BUILTIN) ->
     return bytearray(b"{" + b",".join(b'"%b":%b' % (name.encode(), members[name]) for name in order) + b"}" + after)
 
 
-def read(text: bytearray) -> Page[KubeObject]:
-    return run(decoder.read_page(text, DECODER))
+def read(text: bytes | bytearray, size: int = 1000) -> Page[KubeObject]:
+    """The page in an answer that arrives in parts of this size."""
+    parts = (bytes(text[at : at + size]) for at in range(0, len(text), size))
+    items: list[Any] = []
+
+    async def arrive() -> bytes:
+        return next(parts, b"")
+
+    return evolve(run(ListReader(arrive, DECODER, items.append).read()), items=items)
 
 
-def pieces(text: bytearray) -> list[bytes] | None:
-    found = decoder.split_fast(text)
-    return None if found is None else list(found.pieces)
+def texts(page: Page[KubeObject]) -> list[bytes | None]:
+    return [item.object.raw if isinstance(item, Item) else item.entry.raw for item in page.items]
 
 
+SIZES = st.sampled_from([1, 2, 7, 100, 100_000])
 NESTED = {"spec": {"templates": [{"metadata": {"name": "x"}}, {"metadata": {"name": "y"}}]}}
 MANAGED = {
     "managed": [{"apiVersion": "example.test/v1", "manager": "a"}, {"apiVersion": "example.test/v1", "kind": "b"}]
@@ -74,35 +83,41 @@ MANAGED = {
     ],
 )
 @pytest.mark.parametrize("order", list(permutations(BUILTIN)), ids=" ".join)
-def test_split_fast(items: list[bytes], order: Sequence[str]) -> None:
-    """When a list has its members in any order, it should be cut into its items without a pass over it."""
-    found = decoder.split_fast(body(*items, order=order))
-    assert found is not None
-    assert (found.head.kind, found.head.resource_version, found.head.continue_token) == ("WidgetList", "9", "t")
-    assert found.head.items == []
-    assert list(found.pieces) == items
+def test_members_in_any_order(items: list[bytes], order: Sequence[str]) -> None:
+    """When a list has its members in any order, it should be cut into its items."""
+    page = read(body(*items, order=order))
+    assert (texts(page), page.resource_version, page.continue_token) == (items, "9", "t")
 
 
 @pytest.mark.parametrize(
-    "text",
+    "form",
     [
-        pytest.param(body(), id="no items"),
-        pytest.param(body(b"{}"), id="items without members"),
-        pytest.param(body(b'{ "metadata":{"name":"a"}}'), id="white space"),
-        pytest.param(bytearray(body(builtin("a"))[:-2]), id="broken off"),
-        pytest.param(bytearray(b'{"items":[' + builtin("a") + b'],"items":[]}'), id="two lists"),
-        pytest.param(bytearray(b'{"items":[' + builtin("a") + b'],"\\u0069tems":[]}'), id="two lists, one escaped"),
-        pytest.param(bytearray(b'{"x":{"items":[' + builtin("a") + b']},"items":[]}'), id="another list"),
-        pytest.param(bytearray(b'{"metadata":{"x":{"items":[' + builtin("a") + b"]}"), id="a list of something else"),
-        pytest.param(
-            bytearray(b'{"kind":"L",' + b" " * 20_000 + b'"items":[' + builtin("a") + b"]}"), id="a long head"
-        ),
-        pytest.param(bytearray(b""), id="nothing"),
+        pytest.param(b'{"x":{"items":[{"metadata":{"name":"x"}}]},"items":[%b]}', id="another list first"),
+        pytest.param(b'{"items":[%b],"x":[{},{"metadata":{"name":"x"}}]}', id="another list last"),
+        pytest.param(b'{"x\\"items":[{"metadata":{"name":"x"}}],"items":[%b]}', id="a similar name"),
+        pytest.param(b'{"\\u0069tems":[%b]}', id="an escaped name"),
+        pytest.param(b"{" + b" " * 20_000 + b'"items":[%b]}', id="a long head"),
     ],
 )
-def test_no_fast_split(text: bytearray) -> None:
-    """When a body looks in any way different, nothing should be guessed."""
-    assert pieces(text) is None
+def test_only_the_lists_own_items(form: bytes) -> None:
+    """When something else looks like the items, or they look like something else, nothing should be guessed."""
+    assert texts(read(form % builtin("a"))) == [builtin("a")]
+
+
+@pytest.mark.parametrize("name", [b"items", b"\\u0069tems"])
+def test_two_lists(name: bytes) -> None:
+    """When an answer has two lists of items, it should be refused."""
+    with pytest.raises(ApiError, match="two lists"):
+        read(b'{"items":[%b],"%b":[]}' % (builtin("a"), name))
+
+
+@pytest.mark.parametrize("order", [BUILTIN, CUSTOM])
+def test_an_answer_that_breaks_off(order: Sequence[str]) -> None:
+    """When an answer ends early, at whatever byte, it should be no page."""
+    text = body(builtin("a"), builtin("b", spec='\\"]}'), after=b"", order=order)
+    for end in range(len(text)):
+        with pytest.raises(ApiError, match="no JSON list"):
+            read(text[:end])
 
 
 @pytest.mark.parametrize(
@@ -118,7 +133,6 @@ def test_no_fast_split(text: bytearray) -> None:
 def test_wrong_seams(items: list[bytes]) -> None:
     """When the seams are not where they seem to be, the page should be what splitting it properly gives."""
     text = body(*items)
-    assert pieces(text) != items or b"NaN" in text
     expected = [found for item in items if (found := DECODER.decode(item)) is not None]
     page = read(text)
     assert [item.key for item in page.items] == [item.key for item in expected]
@@ -130,18 +144,19 @@ VALUES = [*(value for value in HOSTILE.values() if len(value) < 10_000), b"[" * 
 ITEM = st.sampled_from(
     [
         *(custom("a"), builtin("b"), builtin("c", **NESTED), custom("d", **MANAGED)),
+        *(b"\n " + builtin("e"), builtin("f") + b"\n", builtin("g", spec='\\"]},' * 200)),
         *(b'{"metadata":{"name":"%d"},"spec":%s}' % (number, value) for number, value in enumerate(VALUES)),
         *(b"null", b"{}", b'{"metadata":{}}', b"[]", b'{"metadata":{"name":"x","labels":null}}'),
     ]
 )
 
 
-@given(st.lists(ITEM, max_size=5), st.sampled_from([b"", b"\n", b" ", b"\r\n"]), st.permutations(BUILTIN))
-def test_any_page(items: list[bytes], after: bytes, order: Sequence[str]) -> None:
+@given(st.lists(ITEM, max_size=5), st.sampled_from([b"", b"\n", b" ", b"\r\n"]), st.permutations(BUILTIN), SIZES)
+def test_any_page(items: list[bytes], after: bytes, order: Sequence[str], size: int) -> None:
     """When any items come together, the page should be the same as if it had been split properly."""
     text = body(*items, after=after, order=order)
     expected = [DECODER.decode(bytes(item)) for item in raw_json.split_list(text).items or ()]
-    page = read(text)
+    page = read(text, size)
     kept = [item for item in expected if item is not None]
     assert [(item.key, item.uid, item.resource_version) for item in page.items] == [
         (item.key, item.uid, item.resource_version) for item in kept
@@ -179,30 +194,35 @@ def test_memory_of_a_large_page() -> None:
     assert peak < 1.2 * len(text)
 
 
-@pytest.mark.parametrize("order", [BUILTIN, CUSTOM], ids=["built-in kind", "custom resource"])
-@pytest.mark.parametrize("item", [{}, {"data": 1}, NESTED], ids=["spec", "a member before kind", "a list inside"])
-def test_no_pass_over_the_whole_list(
-    item: dict[str, Any], order: Sequence[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """When a list is large, nothing should look at all of it at once: the event loop would stand for that long."""
-    longest = 0
+@pytest.mark.parametrize("style", ["compact", "a line each", "spaces", "indented"])
+@pytest.mark.parametrize(
+    "item",
+    [custom("a"), custom("a", data=1), builtin("a", **NESTED)],
+    ids=["spec", "a member before kind", "a list inside"],
+)
+def test_brackets_are_seldom_counted(item: bytes, style: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When one item of many is unreadable, only it and those at the ends should go the slow way, however the list is written."""
+    scanner = mock.Mock(wraps=brackets.Scanner)
+    monkeypatch.setattr(brackets, "Scanner", scanner)
+    options: Any = {"spaces": {}, "indented": {"indent": 2}}.get(style, {"separators": (",", ":")})
+    values = [json.loads(item) | {"z": float("nan") if number == 50 else 1} for number in range(100)]
+    text = json.dumps({"items": values}, sort_keys=True, **options).encode()
+    page = read(text.replace(b"1},", b"1}\n,") if style == "a line each" else text)
+    assert [type(found) for found in page.items] == [*[Item] * 50, Withheld, *[Item] * 49]
+    assert scanner.call_count <= 4
 
-    def watched(function: Any) -> Any:
-        def call(text: Any) -> Any:
-            nonlocal longest
-            longest = max(longest, len(text))
-            return function(text)
 
-        return call
-
-    for name in ("split_list", "split_elements"):
-        monkeypatch.setattr(raw_json, name, watched(getattr(raw_json, name)))
-    items = [
-        json.dumps(dict(sorted((json.loads(custom(f"w{n}")) | item).items())), separators=(",", ":"))
-        for n in range(500)
-    ]
-    assert len(read(body(*(text.encode() for text in items), order=order)).items) == 500
-    assert longest < 1000
+@pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"a":', b"}"), (b'["]\\"]\\\\",', b',"[["]')])
+@pytest.mark.parametrize("depth", [raw_json.MAX_DEPTH, raw_json.MAX_DEPTH + 1, 5_000])
+def test_the_limit_of_nesting(opening: bytes, closing: bytes, depth: int) -> None:
+    """When an object is nested beyond our limit, it should be withheld on every Python, and be readable up to there."""
+    item = DECODER.decode(b'{"metadata":{"name":"a"},"spec":%b1%b}' % (opening * (depth - 1), closing * (depth - 1)))
+    if depth > raw_json.MAX_DEPTH:
+        assert isinstance(item, Withheld)
+        assert "more than 768 levels" in item.entry.summary
+    else:
+        assert isinstance(item, Item)
+        assert item.object.to_dict()["spec"]
 
 
 @pytest.mark.parametrize("spaces", [(",", ":"), (", ", ": ")], ids=["compact", "spaces"])

@@ -715,7 +715,11 @@ async def test_cancelling(
             assert server.open_watches() == 0, turns
             if not task.cancelled():
                 task.result()
-            elif server.requests or (False, True) not in outcomes:  # else a whole list has left an idle connection
+            elif use is _one_list and fault is None:  # a whole answer may have arrived, which leaves an idle connection
+                session = api.rest_client.pool_manager
+                assert session is None or not session.connector._acquired
+                await server.wait_until(lambda: server.open_connections <= 1, timeout=1.0)
+            else:
                 await server.wait_until(lambda: server.open_connections == 0, timeout=1.0)
         # The client is as good as new.
         server.faults.clear()

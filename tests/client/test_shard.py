@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiListerWatcher, Bookmark, Deleted, Item, ListOptions, Shard, SharedInformer, WatchOptions
-from informer.client.lister_watcher import FOREIGN_PAUSE
 from informer.client.shard import hash_uid
+from informer.client.transport import BUSY_DELAY
 from informer.codec.metadata import read_uid_fast
 from informer.testing import FakeApiServer
 from informer.testing.faults import End
@@ -176,7 +176,7 @@ async def test_nothing_is_lost_in_a_pause(end: End) -> None:
             for turn in range(3):
                 for name in made:
                     server.patch(WIDGETS, name, {"spec": {"turn": turn}})
-                    await asyncio.sleep(0.01)
+                    await asyncio.sleep(0.001)
                 server.end_watches(end=end)
                 for key in own:
                     await informer.wait_until(key, lambda obj, turn=turn: obj["spec"].get("turn") == turn, timeout=60)
@@ -198,5 +198,5 @@ async def test_an_own_event_among_foreign_ones() -> None:
             event = await seen
             assert isinstance(event, Item)
             assert event.uid == made["metadata"]["uid"]
-            assert clock() - created <= FOREIGN_PAUSE + 0.01
+            assert clock() - created <= BUSY_DELAY + 0.01
         assert len(server.objects(WIDGETS)) > 1, "the first one was an own one"

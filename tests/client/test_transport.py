@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from informer import ApiListerWatcher, ListOptions, WatchOptions
 from informer.client import transport
 from informer.errors import ApiError, ItemTooLargeError
 from informer.testing import End, FakeApiServer, faults, match
@@ -294,7 +295,7 @@ async def fetch(api: Any, *, first_byte: float = 30.0) -> bytes:
     async with transport.get(
         api, PATH, {"limit": "5"}, what=WHAT, first_byte=first_byte, headers={"X-Test": "1"}
     ) as response:
-        return bytes(await transport.read_body(response))
+        return bytes(await response.read())
 
 
 async def test_get(server: FakeApiServer) -> None:
@@ -413,62 +414,60 @@ async def test_deadline_in_time(server: FakeApiServer) -> None:
         assert json.loads(await fetch(api))["kind"] == "WidgetList"
 
 
-class Backlog:
-    """The reading side of a response of which the kernel has more than an event loop takes at a time."""
-
-    def __init__(self, size: int, at_a_time: int) -> None:
-        self.size, self.at_a_time = size, at_a_time
-        self.taken = 0
-
-    async def read(self, limit: int) -> bytes:
-        if not self.taken:
-            self.taken = min(self.at_a_time, self.size)
-            self.size -= self.taken
-        count = min(limit, self.taken)
-        self.taken -= count
-        return b"x" * (count - 1) + b"\n" if count else b""
-
-
-@pytest.mark.parametrize(("at_a_time", "expected"), [(100, 10), (100_000, 0), (256_000, 0), (262_000, 0)])
-async def test_all_read(at_a_time: int, expected: int) -> None:
-    """When much has arrived, no reader should take a part of it for all and pause: it would fall behind the server."""
-    response: Any = Response()
-    response.content = Backlog(10 * at_a_time, at_a_time)
-    lines, pauses = lines_of(response), 0
-    while await lines.more():
-        assert [*lines]
-        pauses += lines.all_read
-    assert pauses == expected
+async def test_only_the_servers_time_counts(server: FakeApiServer) -> None:
+    """When a reader is slow, its time should not count against the server's, whose pauses add up."""
+    script = faults.Script(b"a", faults.Wait(104), b"b", faults.Wait(4), b"c", faults.Wait(4), b"d")
+    server.faults.add(match("list"), script)
+    async with (
+        server.api_client() as api,
+        transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response,
+    ):
+        body = transport.Body(response, WHAT, seconds=10, since=asyncio.get_running_loop().time())
+        assert await body.read() == b"a"
+        await asyncio.sleep(100)
+        assert [await body.read(), await body.read()] == [b"b", b"c"]
+        with pytest.raises(ApiError, match="no answer within 10 s"):
+            await body.read()
 
 
-class Connection:
-    """One over TLS as asyncio's: once it is closed, it can neither pause nor go on."""
-
-    def __init__(self, *, closes_after: float) -> None:
-        self.transport, self.calls = self, []
-        self._closes_at = asyncio.get_running_loop().time() + closes_after
-
-    def is_closing(self) -> bool:
-        return asyncio.get_running_loop().time() >= self._closes_at
-
-    def _call(self, what: str) -> None:
-        if self.is_closing():
-            raise AttributeError(what)
-        self.calls.append(what)
-
-    def pause_reading(self) -> None:
-        self._call("pause")
-
-    def resume_reading(self) -> None:
-        self._call("resume")
+# ---------------------------------------------------------------------- busy streams
 
 
-@pytest.mark.parametrize(("closes_after", "calls"), [(0, []), (0.5, ["pause"]), (2, ["pause", "resume"])])
-async def test_a_pause_of_a_connection_that_closes(closes_after: float, calls: list[str]) -> None:
-    """When a connection is closed before or in a pause, the pause should end as any other."""
-    response: Any = Response()
-    response.connection = connection = Connection(closes_after=closes_after)
-    await transport.let_arrive(response, 1)
-    assert connection.calls == calls
-    response.connection = None
-    await transport.let_arrive(response, 1)
+async def delays(server: FakeApiServer, pauses: Sequence[float], size: int = 10) -> list[float]:
+    """Write an object after each pause, and return how long each took to come out of a watch."""
+    clock, written = asyncio.get_running_loop().time, []
+
+    async def write() -> None:
+        for number, pause in enumerate(pauses):
+            await asyncio.sleep(pause)
+            server.patch(WIDGETS, "a", {"spec": {"number": number, "filler": "x" * size}})
+            written.append(clock())
+
+    async with server.api_client() as api, asyncio.TaskGroup() as tasks:
+        source = ApiListerWatcher(api, WIDGETS)
+        version = (await source.list(ListOptions())).resource_version
+        async with source.watch(WatchOptions(resource_version=version)) as events:
+            tasks.create_task(write())
+            arrived = [clock() for _ in pauses if await anext(events)]
+    return [end - start for start, end in zip(written, arrived, strict=True)]
+
+
+@pytest.mark.parametrize("pauses", [[0.01] * 20, [1, 0.001, 0.001, 0.001] * 6], ids=["steady", "a few at a time"])
+async def test_a_quiet_stream_is_read_at_once(server: FakeApiServer, pauses: list[float]) -> None:
+    """When events come slowly, or only a few together, none should wait."""
+    assert max(await delays(server, pauses)) == 0
+
+
+@pytest.mark.skipif(not transport._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
+async def test_a_busy_stream_is_read_in_batches(server: FakeApiServer) -> None:
+    """When events come fast, they should wait for each other, 20 ms at most, and no longer once the stream is quiet."""
+    *busy, single = await delays(server, [*[0.001] * 100, 0.1])
+    assert sum(delay > 0 for delay in busy) > 80
+    assert max(busy) <= 0.02
+    assert single == 0
+
+
+async def test_a_batch_is_bounded(server: FakeApiServer) -> None:
+    """When a busy stream brings many bytes, they should be read long before the delay is over."""
+    found = await delays(server, [0.001] * 40, size=transport.BUSY_BYTES // 2)
+    assert max(found[:-2]) < 0.005

@@ -20,7 +20,8 @@ from informer import (
     WatchOptions,
 )
 from informer.cache.backoff import Backoff
-from informer.client.decoder import ItemDecoder, read_page
+from informer.client.decoder import ItemDecoder
+from informer.client.list_reader import ListReader
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Script, Wait
 
@@ -520,9 +521,12 @@ async def test_objects_of_a_page_are_freed_one_by_one() -> None:
     """When one object of a page is kept, the others should not stay in memory with it."""
     items = b",".join(pod(f"p{n}", "1", spec={"filler": "x" * 10_000}).object.raw for n in range(100))
     body = bytearray(b'{"kind":"PodList","metadata":{"resourceVersion":"1"},"items":[' + items + b"]}")
+    answer, found = asyncio.StreamReader(), []
+    answer.feed_data(body)
+    answer.feed_eof()
     tracemalloc.start()
     try:
-        found = list((await read_page(body, ItemDecoder(PODS, 1 << 20))).items)
+        await ListReader(answer.read, ItemDecoder(PODS, 1 << 20), found.append).read()
         assert tracemalloc.get_traced_memory()[0] > 1_000_000
         del found[1:], body
         assert tracemalloc.get_traced_memory()[0] < 50_000

@@ -126,6 +126,9 @@ def mutated(draw: st.DrawFn, whole: bytes) -> bytes:
 class Content:
     chunks: list[bytes]
 
+    def read_nowait(self, _: int) -> bytes:
+        return b""
+
     async def readany(self) -> bytes:
         await asyncio.sleep(0)
         return self.chunks.pop(0) if self.chunks else b""

@@ -145,12 +145,13 @@ async def test_errors_do_not_keep_answers():
                     if attempt == 0:
                         gc.collect()
                         tracemalloc.start()
+            await asyncio.sleep(0.01)  # the last connection closes
             gc.collect()
             grown = tracemalloc.get_traced_memory()[0]
             tracemalloc.stop()
             assert len(errors) == 6, name
             assert isinstance(errors[0], AnswerTooLargeError) is (name == "too large")
-            assert grown < len(body) / 2, name
+            assert grown < len(body) / 10, name
 
 
 async def test_a_page_that_is_just_small_enough():
