@@ -10,6 +10,7 @@ from typing import Any, TextIO
 from attrs import frozen
 
 from informer import fix_commands
+from informer.cli.unreadable import Unreadable
 from informer.degraded.scan import ScanReport
 from informer.problems import QuarantinedObject, excerpt
 from informer.resource import Resource
@@ -68,6 +69,20 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
                 yield f"  {excerpt(entry.key, 530)} {entry.termination}"
         yield ""
     yield style("bad" if report.bad or report.unidentifiable else "good", summary(report, resource, where, by))
+
+
+def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style) -> Iterable[str]:
+    """The lines for a person about objects that the server itself cannot read."""
+    first = 0 if resource.namespaced else 1
+    rows = [(excerpt(one.namespace, 260), excerpt(one.name, 260), excerpt(one.reason, 1000))[first:] for one in found]
+    yield from _columns(("NAMESPACE", "NAME", "REASON")[first:], rows, style)
+    yield ""
+    yield from (style("head", advice) for advice in dict.fromkeys(one.advice for one in found))
+    yield from (f"  {command}" for one in found for command in one.commands if command.isprintable())
+    yield ""
+    yield style(
+        "bad", f"the server cannot read {count(len(found), 'object')} of {resource}, and so fails to list the others"
+    )
 
 
 def summary(report: ScanReport, resource: Resource, where: str, by: str = "") -> str:
@@ -131,6 +146,21 @@ def _entry(entry: QuarantinedObject) -> dict[str, Any]:
         ],
         "commands": list(entry.fix_commands()),
         "note": fix_commands.gap(entry),
+    }
+
+
+def unreadable_entry(one: Unreadable) -> dict[str, Any]:
+    """An entry of `bad` for an object of which only the name is known."""
+    return {
+        "namespace": one.namespace,
+        "name": one.name,
+        "uid": "",
+        "resourceVersion": "",
+        "terminating": False,
+        "finalizers": [],
+        "problems": [{"field": "", "path": [], "value": "", "reason": one.reason, "expected": ""}],
+        "commands": list(one.commands),
+        "note": one.advice,
     }
 
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import argparse
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
-from informer.cli.errors import one_line
+from informer.cli.errors import CommandError, one_line
 from informer.cli.target import Target, open_target
+from informer.cli.unreadable import Search
 from informer.degraded.scan import ScanReport, scan
+from informer.errors import ApiError
 from informer.objects import KubeObject
 from informer.problems import Problem
+from informer.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:
@@ -25,7 +28,12 @@ async def run(options: argparse.Namespace) -> int:
         if options.print_rules:
             print(rules.text(options.check, target.resource, target.crd, as_json=options.output == "json"))
             return 0
-        return await _scan(options, target)
+        try:
+            return await _scan(options, target)
+        except ApiError as error:
+            if not is_storage_error(error):
+                raise
+            return await _name_unreadable(options, target, error)
 
 
 async def _scan(options: argparse.Namespace, target: Target) -> int:
@@ -37,20 +45,45 @@ async def _scan(options: argparse.Namespace, target: Target) -> int:
 
     report = await scan(target.source, checks=[*target.checks, look])
     by = _checked_by(options)
-    if options.output == "table":
-        target.announce()
-        for line in render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by):
-            print(line)
-    else:
-        found = render.as_dict(
-            report, target.resource, target.namespace, context=target.api.context, server=target.api.configuration.host
-        )
-        print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
+    _print(
+        options, target, render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by), report
+    )
     if not (report.checked or report.unidentifiable):
         await target.explain_nothing()
     for note in _notes(report, unseen, target, checked=bool(by)):
         print(f"note: {note}", file=sys.stderr)
     return 1 if report.bad or report.unidentifiable else 0
+
+
+async def _name_unreadable(options: argparse.Namespace, target: Target, error: ApiError) -> int:
+    search = Search(target.api, target.resource, target.namespace)
+    await search.run(error)
+    found = [one for _, one in sorted(search.found.items())]
+    if not found:
+        advice = (
+            "try again in a minute" if target.namespace is None else "the cause may be in another namespace: try -A"
+        )
+        outcome = search.unfinished or f"each object in {target.where} can be read now; {advice}"
+        raise CommandError(f"{one_line(error)}, says {target.cluster}; {outcome}")
+    table = render.unreadable_table(found, target.resource, render.Style.of(sys.stdout))
+    _print(options, target, table, ScanReport(len(found), (), 0), bad=[render.unreadable_entry(one) for one in found])
+    if search.unfinished:
+        print(f"note: there may be more: {search.unfinished}", file=sys.stderr)
+    print("note: the other objects were not checked; scan again once these are fixed", file=sys.stderr)
+    return 1
+
+
+def _print(
+    options: argparse.Namespace, target: Target, table: Iterable[str], report: ScanReport, **members: object
+) -> None:
+    """Print the table, or the report as JSON or YAML with these members replaced."""
+    if options.output == "table":
+        target.announce()
+        print(*table, sep="\n")
+        return
+    context, server = target.api.context, target.api.configuration.host
+    found = render.as_dict(report, target.resource, target.namespace, context=context, server=server) | members
+    print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
 
 
 def _checked_by(options: argparse.Namespace) -> str:

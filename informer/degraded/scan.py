@@ -14,7 +14,8 @@ from informer.listerwatcher import ListerWatcher, ListOptions
 from informer.objects import KubeObject
 from informer.problems import QuarantinedObject
 
-# In pages; once more when a page has expired; then without pages, since compaction may be faster than the pages are.
+# In pages; once more when a continue token is refused; then without pages, since compaction may be faster than the pages
+# are, or the server's cache may stand still behind the token.
 _LIMITS = (500, 500, None)
 
 
@@ -60,7 +61,7 @@ async def scan(
         try:
             checked, unidentifiable = await _count(checking, limit)
         except ApiError as error:
-            if not error.expired or limit is None:
+            if not (error.expired or error.version_too_large) or limit is None:
                 raise
         else:
             return ScanReport(checked, tuple(quarantine.values()), unidentifiable)

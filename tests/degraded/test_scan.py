@@ -35,9 +35,10 @@ async def test_empty_collection():
     assert await scan(Scripted([])) == ScanReport(0, (), 0)
 
 
-async def test_expired_token_begins_anew_and_counts_nothing_twice():
+@pytest.mark.parametrize("error", [EXPIRED, ApiError("Too large resource version: 2, current: 1", status=504)])
+async def test_refused_token_begins_anew_and_counts_nothing_twice(error):
     source = Scripted(
-        Page([bad("gone")], "1", "t1"), EXPIRED, Page([bad("b")], "2", "t1"), EXPIRED, [bad("b"), widget("c")]
+        Page([bad("gone")], "1", "t1"), error, Page([bad("b")], "2", "t1"), error, [bad("b"), widget("c")]
     )
     report = await scan(source, checks=CHECKS)
     assert (report.checked, [entry.key for entry in report.bad]) == (2, ["team-a/b"])

@@ -1,0 +1,211 @@
+"""Finds the stored objects that the API server itself cannot read, after one of them has failed a LIST.
+
+The server names the first object that it cannot decrypt, so the list goes on behind each. It does not name one that it
+cannot convert: then the names come from a version that needs no conversion, and a page that fails is halved until few
+enough are left to ask for each. All lists have a limit and no selector, since only those go past the server's watch
+cache, which the same object keeps from starting.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import shlex
+from collections.abc import Sequence
+
+from attrs import Factory, define, evolve, frozen
+
+from informer import storage_errors
+from informer.cli.discovery import Discovery
+from informer.cli.errors import one_line
+from informer.client.lister_watcher import ApiListerWatcher, CallsApi
+from informer.client.single_request import request
+from informer.errors import ApiError
+from informer.listerwatcher import ListOptions, Page
+from informer.objects import KubeObject
+from informer.resource import Resource
+
+MAX_OBJECTS = 100
+MAX_READS = 2000
+MAX_SECONDS = 600.0
+_PAGE_SIZE = 500
+_ONE_BY_ONE = 8  # to halve so few objects takes more reads than to ask for each
+
+_NOT_CONVERTED = (
+    "Fix the conversion webhook, or the objects: the commands open them in a version that the server can read."
+)
+_NOT_READ = (
+    "No kubectl command can change or delete them. If an encryption key is missing, put it back into the API server's "
+    "EncryptionConfiguration or KMS. Otherwise back up etcd, delete their keys there with etcdctl, and create them again."
+)
+
+
+@frozen
+class Unreadable:
+    """An object that the server cannot read, with the server's `reason` and what a person can do."""
+
+    namespace: str
+    name: str
+    reason: str
+    advice: str
+    commands: tuple[str, ...] = ()
+
+
+class _GaveUpError(Exception):
+    """The search cannot go on; the text says why."""
+
+
+@define
+class Search:
+    """One search in a namespace, or in all.
+
+    Attributes:
+        found: the objects that the server has named or has failed to return, by key.
+        unfinished: why the search ended early; empty when it has covered all objects.
+    """
+
+    _api: CallsApi
+    _resource: Resource
+    _namespace: str | None
+    found: dict[str, Unreadable] = Factory(dict)
+    unfinished: str = ""
+    _reads: int = 0
+
+    async def run(self, error: ApiError) -> None:
+        """Search for the cause of the error of a LIST."""
+        try:
+            async with asyncio.timeout(MAX_SECONDS):
+                if not await self._compare_versions(error):
+                    await self._walk()
+        except TimeoutError:
+            self.unfinished = f"the search was given up after {MAX_SECONDS:g} s; try one namespace with -n"
+        except _GaveUpError as end:
+            self.unfinished = str(end)
+        except ApiError as refusal:
+            self.unfinished = f"the search ended at {one_line(refusal)}"
+
+    # ------------------------------------------------------------------ objects that cannot be converted
+
+    async def _compare_versions(self, error: ApiError) -> bool:
+        """Search with the names from another version. Returns False if no version can list them."""
+        stored = storage_errors.unconverted_version(error)
+        if not stored:
+            return False
+        if storage_errors.webhook_is_unreachable(error):
+            raise _GaveUpError("the server cannot reach the conversion webhook, so no object is to blame: repair it")
+        served = {*await Discovery(self._api).versions(self._resource.group)} - {self._resource.version}
+        for version in sorted(served, key=lambda version: (version != stored, version)):
+            try:
+                await self._compare_with(evolve(self._resource, version=version))
+            except ApiError as refusal:
+                if refusal.status != 404 and not storage_errors.is_storage_error(refusal):
+                    raise
+            else:
+                return True
+        return False
+
+    async def _compare_with(self, readable: Resource) -> None:
+        token, count = "", 0
+        while True:
+            page = await self._list(readable, token, _PAGE_SIZE)
+            await self._narrow(readable, token, [item.key for item in page.items])
+            token, count = page.continue_token, count + len(page.items)
+            if not token:
+                break
+        if self._namespace is None and len(self.found) == count > 1:
+            self.found.clear()
+            raise _GaveUpError(f"it fails for all {count} objects, so look at the conversion webhook first")
+
+    async def _narrow(self, readable: Resource, token: str, keys: Sequence[str]) -> None:
+        """Search the objects that follow a continue token, which is the same in all versions of a resource."""
+        if len(keys) <= _ONE_BY_ONE:
+            for key in keys:
+                await self._get(readable, key)
+        elif isinstance(await self._try_list(token, len(keys)), ApiError):
+            half = len(keys) // 2
+            middle = (await self._list(readable, token, half)).continue_token
+            await self._narrow(readable, token, keys[:half])
+            await self._narrow(readable, middle, keys[half:])
+
+    async def _get(self, readable: Resource, key: str) -> None:
+        namespace, _, name = key.rpartition("/")
+        path = self._resource.path(namespace, name)
+        self._count_read()
+        try:
+            await request(self._api, "GET", path, timeout=MAX_SECONDS)
+        except ApiError as error:
+            if error.status == 404:  # deleted meanwhile
+                return
+            if not storage_errors.is_storage_error(error) or storage_errors.webhook_is_unreachable(error):
+                raise
+            command = shlex.join(["kubectl", "edit", f"{readable}/{name}", *(["-n", namespace] if namespace else [])])
+            self.found[key] = Unreadable(namespace, name, storage_errors.server_text(error), _NOT_CONVERTED, (command,))
+
+    # ------------------------------------------------------------------ objects that no version can list
+
+    async def _walk(self) -> None:
+        """List all objects, skipping those that the server names. One that it does not name ends the search."""
+        token, limit, last = "", _PAGE_SIZE, ""
+        while True:
+            answer = await self._try_list(token, limit)
+            if isinstance(answer, Page):
+                token, last = answer.continue_token, answer.items[-1].key if answer.items else last
+                if not token:
+                    return
+            elif named := self._add_named(answer):
+                if max(named) <= last:
+                    raise _GaveUpError(f"the server does not list what follows {one_line(last)}")
+                last = max(named)
+                token = _token_after(last.rpartition("/")[2] if self._namespace else last)
+            elif limit > 1:
+                limit //= 2
+            else:
+                place = f"the object that follows {one_line(last)}" if last else "the first object"
+                raise _GaveUpError(f"the list fails at {place}; `etcdctl get --prefix --keys-only` shows its name")
+
+    def _add_named(self, error: ApiError) -> list[str]:
+        named = storage_errors.named_objects(error, namespaced=self._resource.namespaced)
+        for key, reason in named.items():
+            namespace, _, name = key.rpartition("/")
+            self.found[key] = Unreadable(namespace, name, reason, _NOT_READ)
+        return [*named]
+
+    # ------------------------------------------------------------------ reads
+
+    async def _try_list(self, token: str, limit: int) -> Page[KubeObject] | ApiError:
+        try:
+            return await self._list(self._resource, token, limit)
+        except ApiError as error:
+            if storage_errors.is_storage_error(error):
+                return error
+            raise
+
+    async def _list(self, resource: Resource, token: str, limit: int) -> Page[KubeObject]:
+        source = ApiListerWatcher(self._api, resource, namespace=self._namespace, metadata_only=True)
+        while True:
+            self._count_read()
+            try:
+                return await source.list(ListOptions(limit=limit, continue_token=token))
+            except ApiError as error:
+                # For its first half minute the watch cache stands still, and takes each token for one of the future.
+                busy = error.status == 429 and not storage_errors.is_storage_error(error)
+                if not (error.version_too_large or busy):
+                    raise
+                await asyncio.sleep(error.retry_after or 1.0)
+
+    def _count_read(self) -> None:
+        if len(self.found) >= MAX_OBJECTS:
+            raise _GaveUpError(f"the search stops at {MAX_OBJECTS} objects; so many have a common cause")
+        if self._reads >= MAX_READS:
+            raise _GaveUpError(f"the search was given up after {MAX_READS} reads; try one namespace with -n")
+        self._reads += 1
+
+
+def _token_after(key: str) -> str:
+    """Make a continue token for the newest state, as the server does after a 410; it gives none behind a failure.
+
+    The format is not part of the API. A server that refuses it ends the search with what has been found.
+    """
+    text = json.dumps({"v": "meta.k8s.io/v1", "rv": -1, "start": f"{key}\0"})
+    return base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")

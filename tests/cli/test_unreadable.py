@@ -1,0 +1,111 @@
+"""`scan` when the server itself cannot read some objects. tests/real has the server that this one imitates."""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Collection
+
+import pytest
+from attrs import evolve
+
+from informer import Resource
+from informer.cli import unreadable
+from informer.testing import FakeApiServer, faults, match
+from informer.testing.apiserver.lists import list_page
+from tests.cli.conftest import NODEPOOLS, Cli
+
+pytestmark = pytest.mark.usefixtures("kubeconfig")
+
+STORED = evolve(NODEPOOLS, version="v1alpha1")
+NODES = Resource.parse("nodes.v1")
+NOT_CONVERTED = f"conversion webhook for {STORED.api_version}, Kind=NodePool failed: "
+NOT_DECRYPTED = 'Internal error occurred: unable to transform key "/registry/things/{}": no matching prefix found'
+
+
+def fill(server: FakeApiServer, count: int) -> list[str]:
+    server.add_resource(STORED)
+    keys = sorted(f"team-{number % 3}/p{number:04}" for number in range(count))
+    for resource in (NODEPOOLS, STORED):
+        for key in keys:
+            namespace, name = key.split("/")
+            server.create(resource, {"metadata": {"name": name, "namespace": namespace}})
+    return keys
+
+
+def choke_on(server: FakeApiServer, bad: Collection[str], message: str) -> None:
+    """Fail each request whose answer would have one of these objects."""
+
+    async def fault(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
+        request = exchange.request
+        keys = [f"{request.namespace}/{request.name}"]
+        if request.verb == "list":
+            served, history = server.table(NODEPOOLS)
+            items = json.loads(list_page(history, served, request))["items"]
+            keys = ["{namespace}/{name}".format(**item["metadata"]) for item in items]
+        first = next((key for key in keys if key in bad), None)
+        await (faults.status_answer(500, "", message.format(first)) if first else faults.Pass())(exchange, proceed)
+
+    server.faults.add(match(resource=NODEPOOLS), fault, times=None)
+
+
+def named(output: str) -> list[str]:
+    return ["{namespace}/{name}".format(**one) for one in json.loads(output)["bad"]]
+
+
+@pytest.mark.parametrize("message", [NOT_CONVERTED + 'Post "https://hook": EOF', NOT_DECRYPTED])
+@pytest.mark.parametrize(("count", "bad"), [(1, 1), (9, 1), (40, 20), (600, 3)])
+async def test_names_them_all(cli: Cli, server: FakeApiServer, message: str, count: int, bad: int) -> None:
+    """When some objects fail a list, it should name exactly those, with few reads for each."""
+    keys = sorted(random.Random(count).sample(fill(server, count), bad))
+    choke_on(server, keys, message)
+    outcome = await cli("scan", str(NODEPOOLS), "-A", "-o", "json")
+    assert (outcome.code, named(outcome.out)) == (1, keys)
+    assert "may be more" not in outcome.err
+    assert len(server.requests) < 10 + 30 * bad
+    assert {request.method for request in server.requests} == {"GET"}
+
+
+@pytest.mark.parametrize(
+    ("cause", "said"),
+    [('Post "https://hook": no endpoints available for service "hook"', "cannot reach"), ("no", "all 20 objects")],
+)
+async def test_broken_webhook(cli: Cli, server: FakeApiServer, cause: str, said: str) -> None:
+    """When the webhook converts nothing, it should blame no object."""
+    choke_on(server, fill(server, 20), NOT_CONVERTED + cause)
+    assert said in (await cli("scan", str(NODEPOOLS), "-A")).error
+
+
+async def test_object_without_a_name(cli: Cli, server: FakeApiServer) -> None:
+    """When the server cannot decode an object and does not name it, it should say where the object stands."""
+    keys = fill(server, 50)
+    choke_on(server, [keys[37]], "unexpected EOF")
+    assert f"the object that follows {keys[36]};" in (await cli("scan", str(NODEPOOLS), "-A")).error
+
+
+@pytest.mark.parametrize("limit", ["MAX_OBJECTS", "MAX_READS"])
+async def test_bounds(cli: Cli, server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    """When the search reaches a limit, it should name what it has found, and say that there may be more."""
+    monkeypatch.setattr(unreadable, limit, 5)
+    keys = fill(server, 20)
+    choke_on(server, keys, NOT_DECRYPTED)
+    outcome = await cli("scan", str(NODEPOOLS), "-A", "-o", "json")
+    assert named(outcome.out) == keys[:5]
+    assert "there may be more" in outcome.err
+
+
+async def test_same_answer_to_everything(cli: Cli, server: FakeApiServer) -> None:
+    """When each list gets the same names as causes, it should print them and stop."""
+    causes = [{"field": f"/registry/minions/{name}"} for name in ("one", "two\x1b[2J")]
+    server.faults.add(match("list"), faults.status_answer(500, "StorageReadError", "failed", causes=causes), times=None)
+    outcome = await cli("scan", str(NODES))
+    assert outcome.code == 1
+    assert [line[:4] for line in outcome.out.splitlines()[:3]] == ["NAME", "one ", "two\\"]
+    assert len(server.lists()) == 3
+
+
+async def test_no_right_to_get(cli: Cli, server: FakeApiServer) -> None:
+    """When single objects may not be read, it should say so, and blame none."""
+    server.faults.add(match("get", NODEPOOLS), faults.status_answer(403, "Forbidden", "cannot get"), times=None)
+    choke_on(server, fill(server, 3)[:1], NOT_CONVERTED)
+    assert "the search ended at 403" in (await cli("scan", str(NODEPOOLS), "-A")).error

@@ -1,0 +1,135 @@
+"""Objects that a real server cannot convert or decrypt: the informer says so, and `scan` names them."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import ssl
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from aiohttp import web
+from attrs import evolve
+
+from informer import InformerFactory, InformerOptions, Resource
+from informer.cli.main import execute
+from informer.cli.parser import parse
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from tests.real.servers import OwnServer, own_server
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+SECRETS = Resource("", "v1", "secrets", kind="Secret")
+STORED = Resource("unreadable.test", "v1", "widgets", kind="Widget")
+CONVERTED = evolve(STORED, version="v2")
+
+
+def coded(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OwnServer]:
+    providers = [{"aesgcm": {"keys": [{"name": "present", "secret": coded(b"k" * 32)}]}}]
+    head = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
+    file = tmp_path_factory.mktemp("encryption") / "configuration.json"
+    file.write_text(json.dumps({**head, "resources": [{"resources": ["secrets"], "providers": providers}]}))
+    with own_server("cluster", f"--encryption-provider-config={file}", controllers=False) as running:
+        yield running
+
+
+async def convert(request: web.Request) -> web.Response:
+    review = await request.json()
+    asked = review.pop("request")
+    objects = [one | {"apiVersion": asked["desiredAPIVersion"]} for one in asked["objects"]]
+    failed = any(one["spec"]["size"] == "huge" for one in objects)
+    result = {"status": "Failed", "message": "no such size"} if failed else {"status": "Success"}
+    return web.json_response(
+        review | {"response": {"uid": asked["uid"], "result": result, "convertedObjects": objects}}
+    )
+
+
+@asynccontextmanager
+async def widgets_with_webhook(server: OwnServer, cluster: Cluster) -> AsyncIterator[None]:
+    pki, tls, app = server.directory / "pki", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), web.Application()
+    tls.load_cert_chain(pki / "server.crt", pki / "server.key")
+    app.router.add_post("/", convert)
+    runner = web.AppRunner(app, access_log=None)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
+        hook = {"url": f"https://127.0.0.1:{runner.addresses[0][1]}/", "caBundle": coded((pki / "ca.crt").read_bytes())}
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        spec = {
+            "group": STORED.group,
+            "scope": "Namespaced",
+            "names": {"plural": "widgets", "kind": "Widget"},
+            "versions": [{"name": v, "served": True, "storage": v == "v1", "schema": schema} for v in ("v1", "v2")],
+            "conversion": {
+                "strategy": "Webhook",
+                "webhook": {"conversionReviewVersions": ["v1"], "clientConfig": hook},
+            },
+        }
+        await cluster.install({"metadata": {"name": f"widgets.{STORED.group}"}, "spec": spec}, STORED)
+        await cluster.discovered(CONVERTED)
+        yield
+    finally:
+        await runner.cleanup()
+
+
+async def scan(cluster: Cluster, capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str, Any]:
+    """The bad objects by name."""
+    code = await execute(parse(["scan", *arguments, "-o", "json", "--kubeconfig", str(cluster.kubeconfig)]))
+    printed = capsys.readouterr()
+    assert code != 2, printed.err
+    assert "may be more" not in printed.err
+    bad = {one["name"]: one for one in json.loads(printed.out)["bad"]}
+    assert code == bool(bad)
+    return bad
+
+
+async def test_conversion(
+    server: OwnServer, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a webhook fails for one object, the log's command should name it, and that command's command should fix it."""
+    async with (
+        server.cluster() as cluster,
+        widgets_with_webhook(server, cluster),
+        InformerFactory(cluster.client, options=InformerOptions(relist_period=2)) as factory,
+    ):
+        for number in range(20):
+            metadata = {"name": f"w{number}", "namespace": "default"}
+            await cluster.create(STORED, {"metadata": metadata, "spec": {"size": "small"}})
+        informer = factory.informer(CONVERTED)
+        await informer.wait_for_sync(timeout=GIVE_UP_SECONDS)
+        await cluster.patch(STORED, "w7", {"spec": {"size": "huge"}}, namespace="default")
+        async with asyncio.timeout(GIVE_UP_SECONDS):
+            while f"`python -m informer scan {CONVERTED} -A`" not in caplog.text:  # noqa: ASYNC110 - another process
+                await asyncio.sleep(0.1)
+
+        bad = await scan(cluster, capsys, str(CONVERTED), "-A")
+        assert [*bad] == ["w7"]
+        assert (informer.health.state, informer.health.quarantined, len(informer.lister)) == ("failing", 0, 20)
+
+        await cluster.shell(f"KUBE_EDITOR='sed -i s/huge/large/' {bad['w7']['commands'][0]}")
+        await informer.wait_until(
+            "default/w7", lambda obj: obj is not None and obj["spec"]["size"] == "large", timeout=GIVE_UP_SECONDS
+        )
+
+
+async def test_decryption(server: OwnServer, capsys: pytest.CaptureFixture[str]) -> None:
+    """When the key of some Secrets is lost, it should name each, although the server names only the first."""
+    lost = [coded(f"/registry/secrets/{key}".encode()) for key in ("default/b", "default/c", "kube-public/e")]
+    async with server.cluster() as cluster:
+        for name in "ad":
+            await cluster.create(SECRETS, {"metadata": {"name": name, "namespace": "default"}})
+        for key in lost:
+            server._etcd("put", {"key": key, "value": coded(b"k8s:enc:aesgcm:v1:lost:" + b"x" * 60)})
+        assert [*await scan(cluster, capsys, "secrets.v1", "-A")] == ["b", "c", "e"]
+        assert [*await scan(cluster, capsys, "secrets.v1", "-n", "default", "-l", "app")] == ["b", "c"]
+        for key in lost:
+            server._etcd("deleterange", {"key": key})
+        assert not await scan(cluster, capsys, "secrets.v1", "-A")
