@@ -231,7 +231,7 @@ async def _(names: dict[str, Any]) -> None:
     async with cluster() as (server, api), InformerFactory(api) as factory:
         server.add_resource(NAMESPACES)
         pods = factory.informer(PODS, namespace=["default"])
-        names["follow"](pods, factory.informer(NAMESPACES))
+        following = asyncio.create_task(names["follow"](pods, factory.informer(NAMESPACES)))
         await factory.wait_for_sync(timeout=10)
         assert len(pods.lister) == 0
         forbidden = faults.status_answer(403, "Forbidden", "pods is forbidden")
@@ -242,8 +242,9 @@ async def _(names: dict[str, Any]) -> None:
         await asyncio.sleep(60)
         assert len(pods.lister.list(namespace="shop")) > 0
         server.delete(NAMESPACES, "shop")
-        await asyncio.sleep(1)
+        await asyncio.sleep(11)
         assert len(pods.lister) == 0
+        following.cancel()
 
 
 @scenario("eviction: one_pass")
