@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 NODEPOOLS = Resource("example.com", "v1", "nodepools", kind="NodePool")
 _SECONDS = 10.0  # for anything that is expected to happen
 _NEXT = """\
-Try it on your cluster; it only reads:
+Try it on your cluster (read-only):
   python -m informer scan nodes -A --check quantity:status.capacity.memory
 In your program:
   pools = factory.informer(NODEPOOLS, checks=[checks.duration("spec.nodeDrainTimeout")])
@@ -46,13 +46,13 @@ async def run(options: argparse.Namespace) -> int:
         async with FakeApiServer([NODEPOOLS, PODS, BUDGETS]) as server, server.api_client() as api:
             for number in range(60):
                 server.create(NODEPOOLS, _pool(f"pool-{number:02}", "1" if number == 30 else "10m"))
-            screen.write('60 NodePools are on an API server. One of them says nodeDrainTimeout: "1", and not 1 what.')
+            screen.write('An API server holds 60 NodePools. One has nodeDrainTimeout: "1", a duration without a unit.')
             await _typed_client(api, screen)
             await _informer(server, api, screen)
             await _eviction(server, api, screen)
     finally:
         log.removeHandler(screen)
-    screen.write(f"\n{_NEXT}" if not screen.failed else "\nSomething did not happen as it should: please report it.")
+    screen.write(f"\n{_NEXT}" if not screen.failed else "\nA step of the demo failed: please report it.")
     return 1 if screen.failed else 0
 
 
@@ -69,7 +69,7 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
         timeouts = [parse_duration(pool["spec"]["nodeDrainTimeout"]) for pool in listed["items"]]
     except ValueError as error:
         screen.write(f"  ValueError: {error}", "bad")
-        screen.write("  No NodePool at all, and no word about which one is wrong.", "bad")
+        screen.write("  The program gets no NodePools, and the error does not name the bad one.", "bad")
     else:
         screen.fact(f"{len(timeouts)} drain timeouts should not have been readable", happened=False)
 
@@ -77,7 +77,7 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
 async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
     deleted: list[str] = []
     async with InformerFactory(api) as factory:
-        await screen.scene("An informer of this library checks each object on its own")
+        await screen.scene("kube-informer checks each object on its own")
         pools = factory.informer(NODEPOOLS, checks=[checks.duration("spec.nodeDrainTimeout")])
         pools.add_handler(
             on_change=lambda change: deleted.append(change.object.name) if isinstance(change, Removed) else None
@@ -93,16 +93,18 @@ async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
         happened = await screen.happens(lambda: len(pools.lister) == 60)
         milliseconds = (time.perf_counter() - began) * 1000
         requests = f"{len(server.lists(NODEPOOLS)) - 1} LIST and {len(server.watches(NODEPOOLS))} WATCH"
-        screen.fact(f"{milliseconds:.0f} ms later all 60 are there, without a restart: {requests} so far", happened)
+        screen.fact(
+            f"{milliseconds:.0f} ms later all 60 are in the cache, without a restart ({requests} in total)", happened
+        )
 
-        await screen.scene("The API server crashes, and a NodePool is deleted before anybody can watch again")
+        await screen.scene("The API server crashes, and a NodePool is deleted before the informer can reconnect")
         await server.stop()
         server.delete(NODEPOOLS, "pool-07", namespace="shop")
         await screen.happens(lambda: pools.health.state != "live")
-        screen.fact("the cache still answers", len(pools.lister) == 60)
+        screen.fact("the cache keeps serving reads", len(pools.lister) == 60)
         await server.start()
         happened = await screen.happens(lambda: deleted == ["pool-07"])
-        screen.fact("the server is back, and the handler hears that pool-07 was deleted", happened)
+        screen.fact("the server is back, and the handler is told that pool-07 was deleted", happened)
 
 
 async def _eviction(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
@@ -117,7 +119,7 @@ async def _eviction(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
         result = await evict_node(api, "node-1", [pod], throttle=throttle)
     asked = sum(request.path.endswith("/eviction") for request in server.requests)
     screen.fact(
-        f"the API server was asked {render.count(asked, 'time')}; every attempt was told why",
+        f"the API server got {render.count(asked, 'eviction request')}; the other attempts were throttled and told why",
         asked == 1 and result.denied is not None,
     )
 
@@ -159,7 +161,7 @@ class Screen(logging.Handler):
     def fact(self, text: str, happened: bool) -> None:
         """Print what has happened, or that it has not."""
         self.failed |= not happened
-        self.write(f"  ok: {text}" if happened else f"  NOT so: {text}", "good" if happened else "bad")
+        self.write(f"  ok: {text}" if happened else f"  FAILED: {text}", "good" if happened else "bad")
 
     def emit(self, record: logging.LogRecord) -> None:
         """Print a line of the log, its command in one piece, so that it can be copied."""

@@ -148,7 +148,7 @@ def test_a_demo_that_fails(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captu
     monkeypatch.setattr("informer.cli.demo.evict_node", evict_node_without_throttle)
     assert main(["demo", "--pace", "0"]) == 1
     out = capsys.readouterr().out
-    assert "NOT so: the API server was asked 100 times" in out
+    assert "FAILED: the API server got 100 eviction requests" in out
     assert "please report it" in out
 
 
