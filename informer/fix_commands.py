@@ -12,6 +12,8 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from informer.resource import built_in_kind
+
 if TYPE_CHECKING:
     from informer.problems import Path, Problem, QuarantinedObject
 
@@ -53,7 +55,7 @@ def commands(entry: QuarantinedObject) -> tuple[str, ...]:
     }
     status = [problem for problem in bad if problem.path[0] == "status"]
     others = [problem for problem in bad if problem.path[0] != "status"]
-    made = (_command(entry, others, values), _command(entry, status, values, "--subresource=status"))
+    made = (_command(entry, others, values), _status_command(entry, status, values))
     return tuple(command for command in made if command)
 
 
@@ -83,6 +85,15 @@ def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
         if problem.path and not any(problem.path[:n] in kept for n in range(len(problem.path) + 1)):
             kept[problem.path] = problem
     return [problem for problem in problems if kept.get(problem.path) is problem]
+
+
+def _status_command(entry: QuarantinedObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
+    """Patch the status subresource, or else the object: an object does not show whether its CRD has that subresource."""
+    command = _command(entry, problems, values, "--subresource=status")
+    if command is None or built_in_kind(entry.resource):
+        return command
+    # If the subresource exists and refused the value, the server ignores the second patch. That must not look like success.
+    return f"{command} || {_command(entry, problems, values)} | grep -v 'no change'"
 
 
 def _command(

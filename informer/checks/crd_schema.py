@@ -15,6 +15,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from datetime import date
 from functools import partial
 from importlib import import_module
 from typing import Any, TypeAlias
@@ -39,6 +40,12 @@ _PLAIN = (
     *("minimum", "minItems", "minLength", "minProperties", "multipleOf", "nullable", "pattern", "required", "type"),
     *(INT_OR_STRING, EMBEDDED, LIST_TYPE, "x-kubernetes-list-map-keys"),
 )
+_SHAPES: Mapping[str, tuple[Any, str]] = {
+    "properties": (Mapping, "an object"),
+    **dict.fromkeys(("allOf", "anyOf", "enum", "oneOf", "required", _RULES), (list | tuple, "a list")),
+    **dict.fromkeys(("format", "pattern", "type"), (str, "a string")),
+    **{word: (int | float, "a number") for word in _PLAIN if word.startswith(("min", "max", "multiple"))},
+}
 
 _EXPECTED: Mapping[str, Callable[[Any], str]] = {
     "enum": lambda value: f"one of {', '.join(json.dumps(one) for one in value[:10])}{', …' * (len(value) > 10)}",
@@ -84,7 +91,7 @@ class SchemaCheck:
 
     def __init__(self, crd: Mapping[str, Any]) -> None:
         translation = Translation()
-        self._name, schemas = _read(crd)
+        self._name, schemas = _read(as_stored(crd))
         self._schemas = {version: _prepared(schema) for version, schema in schemas.items()}
         self.versions: Sequence[str] = tuple(schemas)
         self._validators: dict[str, Any] = {}
@@ -129,12 +136,41 @@ def _problem(error: Any) -> Problem:
     )
 
 
+def _require_shapes(schema: Schema, where: str) -> None:
+    """Refuse a keyword with the wrong type, as the server does. Otherwise the objects would be blamed for it."""
+    for word, (types, expected) in _SHAPES.items():
+        if word in schema and not isinstance(schema[word], types):
+            raise ValueError(f"{word} of the schema at {where or 'its root'} must be {expected}")
+
+
 def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
     """The root schema without the members for which the server has rules of its own."""
+    _require_shapes(schema, "")
     own = {"apiVersion", "kind", "metadata"}
     properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in own}
     required = [name for name in schema.get("required") or () if name not in own]
     return {**schema, "properties": properties, "required": required}
+
+
+def as_stored(value: Any, *, data: bool = False, names: bool = False) -> Any:
+    """Return a CRD as the server stores it: a keyword without a value is absent, and a date that PyYAML made is text again.
+
+    Args:
+        value: the CRD, or a part of it.
+        data: the part is a value for an object, in which null counts.
+        names: its keys are names of fields, not keywords.
+    """
+    if isinstance(value, Mapping):
+        return {
+            key: as_stored(
+                part, data=data or (key in {"default", "enum"} and not names), names=key == "properties" and not names
+            )
+            for key, part in value.items()
+            if part is not None or data or names
+        }
+    if isinstance(value, list):
+        return [as_stored(item, data=data) for item in value]
+    return value.isoformat().replace("+00:00", "Z") if isinstance(value, date) else value
 
 
 def _read(crd: Mapping[str, Any]) -> tuple[str, dict[str, Mapping[str, Any]]]:
@@ -142,18 +178,24 @@ def _read(crd: Mapping[str, Any]) -> tuple[str, dict[str, Mapping[str, Any]]]:
     if not isinstance(crd, Mapping) or crd.get("kind", "CustomResourceDefinition") != "CustomResourceDefinition":
         kind = crd.get("kind") if isinstance(crd, Mapping) else type(crd).__name__
         raise ValueError(f"expected a CustomResourceDefinition, got {kind!s:.100}")
-    name = str((crd.get("metadata") or {}).get("name") or "without a name")
-    versions = (crd.get("spec") or {}).get("versions")
+    name = str(_member(crd, "metadata", "name") or "without a name")
+    versions = _member(crd, "spec", "versions")
     if not isinstance(versions, list) or not versions:
         raise ValueError(f"CustomResourceDefinition {name} has no spec.versions; apiextensions.k8s.io/v1 is expected")
     schemas: dict[str, Mapping[str, Any]] = {}
-    for version in sorted(versions, key=lambda version: not version.get("storage")):
-        schema = (version.get("schema") or {}).get("openAPIV3Schema")
+    for version in sorted(versions, key=lambda version: not _member(version, "storage")):
+        schema = _member(version, "schema", "openAPIV3Schema")
         if not isinstance(schema, Mapping):
-            text = f"version {version.get('name')} of CustomResourceDefinition {name} has no openAPIV3Schema"
+            text = f"version {_member(version, 'name')} of CustomResourceDefinition {name} has no openAPIV3Schema"
             raise ValueError(text)  # noqa: TRY004 - a fault of the document, not of an argument
         schemas[str(version.get("name"))] = schema
     return name, schemas
+
+
+def _member(value: Any, *path: str) -> Any:
+    for name in path:
+        value = value.get(name) if isinstance(value, Mapping) else None
+    return value
 
 
 @define
@@ -175,6 +217,7 @@ class Translation:
         if not isinstance(schema, Mapping):
             text = f"the schema at {where or 'its root'} is {type(schema).__name__}, not an object"
             raise ValueError(text)  # noqa: TRY004 - a fault of the document, not of an argument
+        _require_shapes(schema, where)
         made: dict[str, Any] = {word: schema[word] for word in _PLAIN if word in schema}
         self._note(schema, made, where)
         if "properties" in schema:

@@ -8,7 +8,7 @@ refuses edits of an object that was bad before, which a rule that is false does 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from informer.checks.crd_schema import INT_OR_STRING
@@ -51,6 +51,11 @@ def expression(
     if typed and inner is None:
         raise NoRuleError(f"the schema does not declare {step}, so only the policy can have a rule for it")
     return f"({guard} || {_unless_null(member, inner, expression(member, inner, rest, kind, typed=typed))})"
+
+
+def needed_version(rules: Iterable[str]) -> str:
+    """The oldest Kubernetes that takes all of these rules in a CRD."""
+    return "1.29" if any("isQuantity(" in rule for rule in rules) else "1.25"
 
 
 def descend(

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from attrs import frozen
 
 from informer import checks
-from informer.checks.crd_schema import SchemaCheck
+from informer.checks.crd_schema import SchemaCheck, as_stored
 from informer.checks.field_checks import FieldCheck
 from informer.cli.discovery import document
 from informer.cli.errors import CommandError, explain, one_line
 from informer.client.lister_watcher import CallsApi
+from informer.codec import kube_yaml
 from informer.errors import ApiError
 from informer.resource import Resource
 
@@ -75,36 +76,48 @@ async def fetch_crd(api: CallsApi, resource: Resource, server: str) -> Mapping[s
         raise CommandError(f"{explain(error, server)}; or give the CRD as a file with --crd-file") from None
 
 
-def read_crd(file: str) -> Mapping[str, Any]:
-    """A CRD from a YAML or JSON file; of several documents, the one that is a CRD.
+def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
+    """The CRD that `kubectl apply -f` would install for the resource: the file may hold other objects, and Lists of them.
 
     Raises:
-        CommandError: the file cannot be read, or holds none, or more than one.
+        CommandError: the file cannot be read, or does not hold that CRD.
     """
-    import yaml  # noqa: PLC0415 - comes with kubernetes_asyncio
-
     try:
-        with Path(file).open(encoding="utf-8") as stream:
-            documents = list(yaml.load_all(stream, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
-    except (OSError, ValueError, yaml.YAMLError, RecursionError) as error:
+        found = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
+    except (OSError, ValueError, RecursionError) as error:
         raise CommandError(f"cannot read {one_line(file)}: {one_line(error)}; give a CRD as YAML or JSON") from None
-    found = [one for one in documents if isinstance(one, dict) and one.get("kind") == "CustomResourceDefinition"]
-    if len(found) != 1:
-        raise CommandError(f"{one_line(file)} holds {len(found)} CustomResourceDefinitions; give a file with one")
-    return found[0]
+    if not found:
+        raise CommandError(f"{one_line(file)} holds 0 CustomResourceDefinitions; give a file with one")
+    names = []
+    for crd in reversed(found):  # the last one replaces the others
+        match crd:
+            case {"spec": {"group": resource.group, "names": {"plural": resource.plural}}}:
+                return crd
+            case {"metadata": {"name": str(name)}}:
+                names.append(name)
+    raise CommandError(
+        f"the CRD in {one_line(file)} ({one_line(', '.join(sorted(names)) or 'no name')}) is not that of {resource}; "
+        f"give the CRD {resource.plural}.{resource.group}"
+    )
+
+
+def _crds(documents: list[Any]) -> Iterator[Any]:
+    for one in documents:
+        match one:
+            case {"kind": "CustomResourceDefinition"}:
+                yield one
+            case {"kind": "CustomResourceDefinitionList", "items": list(items)}:  # its items need no kind
+                yield from items
+            case {"items": list(items)}:
+                yield from _crds(items)
 
 
 def by_schema(crd: Mapping[str, Any], resource: Resource) -> SchemaCheck:
     """The check by a CRD's schema.
 
     Raises:
-        CommandError: it is the CRD of something else, or has no schema, or the extra is not installed.
+        CommandError: it has no schema, or the extra is not installed.
     """
-    spec = crd.get("spec") or {}
-    names = spec.get("names") or {}
-    if (names.get("plural"), spec.get("group")) != (resource.plural, resource.group):
-        name = one_line((crd.get("metadata") or {}).get("name", "of no name"))
-        raise CommandError(f"the CRD {name} is not that of {resource}; give the CRD {resource.plural}.{resource.group}")
     try:
         check = checks.schema(crd)
     except (ImportError, ValueError) as error:

@@ -12,12 +12,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
-from attrs import frozen
+from attrs import asdict, frozen
 
 from informer.checks.crd_schema import INT_OR_STRING
 from informer.cli import cel, render
 from informer.cli.checks import CheckOption
-from informer.cli.errors import CommandError
+from informer.cli.errors import CommandError, one_line
 from informer.fix_commands import pointer
 from informer.resource import Resource
 
@@ -35,6 +35,7 @@ class Rules:
         policy: the ValidatingAdmissionPolicy.
         binding: what puts it in force.
         notes: checks without a rule of one form or the other, and why.
+        needs: the oldest version of Kubernetes that takes each form.
     """
 
     crd: Mapping[str, Any]
@@ -42,6 +43,7 @@ class Rules:
     policy: Mapping[str, Any]
     binding: Mapping[str, Any]
     notes: Sequence[str]
+    needs: Mapping[str, str]
 
 
 def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any]) -> Rules:
@@ -88,36 +90,35 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
         _policy(resource, validations),
         _binding(resource),
         notes,
+        {"crd": cel.needed_version(one["rule"] for rules in additions.values() for one in rules), "policy": "1.30"},
     )
 
 
 def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any], *, as_json: bool = False) -> str:
-    """The rules as YAML with comments that say what to do with each part, or as one JSON object.
+    """The rules as YAML for `kubectl apply`, with the fragment of the CRD in a comment, or as one JSON object.
 
     Raises:
         CommandError: as `make`.
     """
     rules = make(asked, resource, crd)
     if as_json:
-        names = ("crd", "patch", "policy", "binding", "notes")
-        return render.as_json({name: getattr(rules, name) for name in names})
-    notes = [f"# Note: {note}." for note in rules.notes]
-    first = []
+        return render.as_json(asdict(rules))
+    comments = [f"Note: {one_line(note)}." for note in rules.notes]
     if rules.patch:
-        name = crd["metadata"]["name"]
+        name = f"{resource.plural}.{resource.group}"
         command = shlex.join(["kubectl", "patch", "crd", name, "--type=json", "-p", json.dumps(rules.patch)])
-        first = [
-            "# 1. If you own the CRD: rules in its schema. Kubernetes 1.25 and newer; from 1.30 on, an object that is bad",
-            "#    already can still be edited elsewhere, on older servers it cannot. As a command:",
-            f"#    {command}",
-            "---",
-            render.as_yaml(rules.crd),
+        comments += [
+            f"If you own the CRD, add rules to its schema. They need Kubernetes {rules.needs['crd']} or newer.",
+            "Before 1.30 they refuse every change of an object that is already bad, so fix those first. Run:",
+            f"   {command}",
+            "or merge this fragment into the source of the CRD:",
+            *(f"   {line}" for line in render.as_yaml({"spec": rules.crd["spec"]}).splitlines()),
+            "",
         ]
-    second = [
-        "# 2. Otherwise: a policy beside the CRD. Kubernetes 1.30 and newer; kubectl apply -f takes these two.",
-        render.as_yaml(rules.policy, rules.binding),
-    ]
-    return "\n".join([*notes, *first, *second])
+    comments.append(
+        f"To leave the CRD as it is, pipe this output into kubectl apply -f -. The policy needs Kubernetes {rules.needs['policy']} or newer."
+    )
+    return "\n".join([*(f"# {line}".rstrip() for line in comments), render.as_yaml(rules.policy, rules.binding)])
 
 
 def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:

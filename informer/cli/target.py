@@ -99,7 +99,7 @@ async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterato
             resource = await resolve(api, options.resource, verb=verb, server=cluster)
             crd: Mapping[str, Any] = {}
             if options.crd_file:
-                crd = checks.read_crd(options.crd_file)
+                crd = checks.read_crd(options.crd_file, resource)
             elif options.crd_schema or options.print_rules:
                 crd = await checks.fetch_crd(api, resource, cluster)
             by_schema = checks.by_schema(crd, resource) if options.crd_file or options.crd_schema else None

@@ -7,6 +7,7 @@ import json
 import sys
 
 import pytest
+import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -221,3 +222,21 @@ def test_a_pattern_that_python_would_not_finish() -> None:
     body = {"metadata": {"name": "a"}, "spec": {"name": f"{'long-' * 20}name.example.test/"}}
     (problem,) = checks.schema(crd(spec))(KubeObject.parse(json.dumps(body).encode()))
     assert problem.reason == "does not match the pattern"
+
+
+def of_spec(schema: str) -> checks.Check:
+    root = {"properties": {"spec": yaml.safe_load(schema)}}
+    return checks.schema({"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": root}}]}})
+
+
+def test_a_crd_from_pyyaml() -> None:
+    """When a CRD has keywords without a value, or dates that PyYAML has made, it should check as the stored one does."""
+    check = of_spec("{required: , properties: {default: {type: string, pattern: , default: 2024-01-01}}}")
+    assert (fields(check, {}), fields(check, {"default": 1})) == ([], ["spec.default"])
+
+
+@pytest.mark.parametrize("schema", ["required: a", "maximum: '5'", "properties: [a]", "pattern: [a-z]"])
+def test_a_keyword_of_the_wrong_type(schema: str) -> None:
+    """When a keyword has a value that the server would refuse, it should blame the schema and not the objects."""
+    with pytest.raises(ValueError, match="of the schema at spec must be"):
+        of_spec(schema)

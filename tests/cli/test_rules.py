@@ -10,6 +10,7 @@ from informer import Resource
 from informer.cli import cel, rules
 from informer.cli.checks import parse_check
 from informer.cli.errors import CommandError
+from informer.codec import kube_yaml
 
 RESOURCE = Resource("example.test", "v1", "widgets", kind="Widget")
 TEXT: dict[str, Any] = {"type": "string"}
@@ -181,3 +182,17 @@ def test_other_version() -> None:
 def test_names(name: str, escaped: str) -> None:
     """When a field's name is no identifier of CEL, it should be escaped as Kubernetes does it."""
     assert cel.escape(name) == escaped
+
+
+@pytest.mark.parametrize(("check", "version"), [("quantity:spec.a", "1.29"), ("quantity:spec.many[*]", "1.25")])
+def test_needed_version(check: str, version: str) -> None:
+    """When a rule in the CRD needs a newer server, it should name that version; a rule of the policy alone does not count."""
+    asked = [parse_check("duration:spec.a"), parse_check(check)]
+    text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
+    assert f"They need Kubernetes {version} or newer" in text
+
+
+def test_notes_stay_comments() -> None:
+    """When a note names a field with a line break, it should not become a document."""
+    asked = [parse_check("duration:spec.a"), parse_check('duration:spec["x\\nkind: Pod"]')]
+    assert len(kube_yaml.load_all(rules.text(asked, RESOURCE, crd({"a": TEXT})))) == 2

@@ -374,7 +374,9 @@ async def test_print_rules(server: FakeApiServer, cli: Cli) -> None:
     server.create(CRDS, CRD)
     found = await cli("scan", "nodepools", *CHECK, "--print-rules")
     assert (found.code, found.err, server.lists(NODEPOOLS)) == (0, "", [])
-    crd, policy, binding = yaml.safe_load_all(found.out)
+    policy, binding = yaml.safe_load_all(found.out)
+    _, *fragment = (line[1:] for line in found.out.splitlines() if line.startswith("#  "))
+    crd = yaml.safe_load("\n".join(fragment))
     field = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]
     (rule,) = field["nodeDrainTimeout"]["x-kubernetes-validations"]
     assert rule["message"] == "spec.nodeDrainTimeout must be a duration such as 10m"
@@ -398,3 +400,24 @@ async def test_no_rules(server: FakeApiServer, cli: Cli) -> None:
     arguments = ("scan", "nodepools", "--print-rules", "--check")
     assert "the schema has no field x: the server drops it" in (await cli(*arguments, "duration:spec.x")).error
     assert "which no duration is" in (await cli(*arguments, "duration:spec.replicas")).error
+
+
+OTHER_CRD = {**CRD, "spec": {**CRD["spec"], "group": "other.test", "versions": []}}
+
+
+@pytest.mark.parametrize(
+    "documents",
+    [
+        [OTHER_CRD, None, CRD, OTHER_CRD],
+        [{**CRD, "spec": {**CRD["spec"], "versions": []}}, CRD],
+        [{"kind": "List", "items": [{"kind": "Namespace"}, CRD, OTHER_CRD]}],
+        [{"kind": "CustomResourceDefinitionList", "items": [{"spec": CRD["spec"]}]}],
+    ],
+    ids=["several", "twice", "a List", "a typed list"],
+)
+async def test_a_bundle(server: FakeApiServer, cli: Cli, tmp_path: Path, documents: list[object]) -> None:
+    """When a file holds more than the CRD, it should take the one that kubectl would install for the resource."""
+    server.create(NODEPOOLS, {"metadata": {"name": "a"}, "spec": {"nodeDrainTimeout": 1}})
+    file = tmp_path / "bundle.yaml"
+    file.write_text(yaml.safe_dump_all(documents), encoding="utf-16")
+    assert "an integer, not a string" in (await cli("scan", "nodepools", "-A", "--crd-file", str(file))).out

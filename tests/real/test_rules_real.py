@@ -92,12 +92,11 @@ async def patch_crd(cluster: Cluster, printed: str) -> None:
 
 @asynccontextmanager
 async def policy_applied(cluster: Cluster, printed: str) -> AsyncIterator[None]:
-    manifests = printed[printed.index("# 2. ") :]
-    await cluster.kubectl("apply", "-f", "-", stdin=manifests)
+    await cluster.kubectl("apply", "-f", "-", stdin=printed)
     try:
         yield
     finally:
-        await cluster.kubectl("delete", "-f", "-", stdin=manifests)
+        await cluster.kubectl("delete", "-f", "-", stdin=printed)
 
 
 async def refused(cluster: Cluster, resource: Resource, namespace: str, spec: Any) -> bool:
