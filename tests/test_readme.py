@@ -36,14 +36,15 @@ def program(name: str) -> dict[str, Any]:
     return namespace
 
 
-async def test_informer(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_informer(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """When pods run on two nodes, the first program should count them by index and then print what changes."""
-    async with FakeApiServer([PODS]) as server, server.api_client() as api:
+    async with FakeApiServer([PODS]) as server:
+        monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
         for name, node in (("web-1", "node-1"), ("web-2", "node-1"), ("web-3", "node-2")):
             metadata = {"name": name, "namespace": "shop", "labels": {"app": "web"}}
             server.create(PODS, {"metadata": metadata, "spec": {"nodeName": node}})
         server.create(PODS, {"metadata": {"name": "other", "namespace": "shop"}, "spec": {"nodeName": "node-1"}})
-        running = asyncio.create_task(program("follow_pods")["follow_pods"](api))
+        running = asyncio.create_task(program("main")["main"]())
         await server.wait_until(lambda: server.open_watches(PODS) == 1)
         server.delete(PODS, "web-3", namespace="shop")
         await asyncio.sleep(1)

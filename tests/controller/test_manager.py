@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -474,7 +476,12 @@ async def test_a_start_that_was_given_up(server: FakeApiServer, unused_tcp_port:
 
 async def test_sigterm_during_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
     """When SIGTERM comes before a manager has started, `start` should not wait for ever, and `stop` cancel nobody."""
-    monkeypatch.setattr(controller_manager, "_make_client", asyncio.Event().wait)
+
+    @contextlib.asynccontextmanager
+    async def never() -> AsyncIterator[object]:
+        yield await asyncio.Event().wait()
+
+    monkeypatch.setattr(controller_manager, "connect", never)
     manager = Manager("websites", leader_election=False, port=None)
     starting = asyncio.create_task(manager.start())
     await asyncio.sleep(1)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import os
 import shlex
 import signal
 from collections.abc import AsyncIterator, Iterator
@@ -15,7 +16,7 @@ from typing import Any
 import pytest
 from attrs import define
 from kubernetes_asyncio import config
-from kubernetes_asyncio.client import ApiClient, ApiException, CoreV1Api
+from kubernetes_asyncio.client import ApiException, CoreV1Api
 
 from informer import Resource
 from informer.controller import Manager
@@ -117,8 +118,7 @@ def register_publisher(kopf: Any) -> None:
 
     @kopf.on.startup()
     async def connect(memo: Any, **_: Any) -> None:
-        await config.load_config()
-        memo.core = CoreV1Api(ApiClient())
+        memo.core = CoreV1Api(await config.new_client_from_config(os.environ["KUBECONFIG"]))
 
     @kopf.on.cleanup()
     async def disconnect(memo: Any, **_: Any) -> None:

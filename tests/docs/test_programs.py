@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, datetime
 from functools import partial
@@ -77,9 +78,19 @@ def scenario(*names: str) -> Callable[[Scenario], Scenario]:
 
 @scenario("informer: main")
 async def _(names: dict[str, Any]) -> None:
-    async with cluster() as (server, api):
+    async with cluster() as (server, _api):
         server.create(NODES, {"metadata": {"name": "node-1"}})
-        await names["main"](api)
+        names["connect"] = server.api_client
+        await names["main"]()
+
+
+@scenario("connecting: count_pods")
+async def _(names: dict[str, Any]) -> None:
+    async with cluster() as (server, _api):
+        server.create(PODS, {"metadata": {"name": "a", "namespace": "default"}})
+        with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+            patch.setenv("KUBECONFIG", str(server.kubeconfig(Path(folder, "config"))))
+            assert await names["count_pods"]() == 1
 
 
 @scenario("informer: register")
@@ -325,9 +336,8 @@ async def _(names: dict[str, Any]) -> None:
 
 @scenario("howto/from-official: Caches")
 async def _(names: dict[str, Any]) -> None:
-    names["config"] = SimpleNamespace(load_config=lambda: asyncio.sleep(0))
     async with cluster() as (server, _api):
-        names["ApiClient"] = server.api_client
+        names["connect"] = server.api_client
         caches = names["Caches"]()
         await asyncio.to_thread(caches.start, 30)
         assert len(caches.pods) == 3
