@@ -176,6 +176,20 @@ class BudgetIndex:
         with self._lock:
             return self._verdict(ref, self._throttle.now() - self._probe_every)[0]
 
+    def budget_of(self, pod: PodRef, /) -> tuple[str, str] | None:
+        """Return namespace and name of the one budget whose headroom the pod needs; None if there is none, or it is not known."""
+        with self._lock:
+            match self._verdict(pod, 0.0):
+                case _, [budget] if not budget.spares(pod):
+                    return budget.namespace, budget.name
+        return None
+
+    def headroom(self, budget: tuple[str, str], /) -> int | None:
+        """Return the evictions that the budget of this namespace and name allows; None if that is not known."""
+        with self._lock:
+            known = self._budgets.get(budget[0], {}).get(budget[1])
+            return None if known is None else known.headroom
+
     def waiting(self, key: Hashable, pod: PodLike, /, *, since: int | None = None) -> None:
         """Wake and release the key once the budgets of this pod allow it.
 

@@ -117,14 +117,18 @@ async def evict(
     ref = PodRef.of(pod)
     if at_least(0.0, timeout, "timeout") == 0:
         raise ValueError("timeout must be more than zero")
-    if grace_period is not None and grace_period < 0:
-        raise ValueError(f"grace_period must not be negative, but is {grace_period!r}")
+    _require_grace_period(grace_period)
     if ref.terminating:
         return EvictResult(ref, Outcome.TERMINATING)
     refusal = await _request.post_eviction(client, ref, timeout, dry_run=dry_run, grace_period=grace_period)
     if refusal is None:
         return EvictResult(ref, Outcome.EVICTED)
     return EvictResult(ref, Outcome.REFUSED, refusal) if refusal.blocks else EvictResult(ref, Outcome.GONE)
+
+
+def _require_grace_period(grace_period: int | None) -> None:
+    if grace_period is not None and grace_period < 0:
+        raise ValueError(f"grace_period must not be negative, but is {grace_period!r}")
 
 
 async def evict_node(
@@ -138,6 +142,7 @@ async def evict_node(
     budgets: BudgetIndex | None = None,
     concurrency: int = 5,
     metrics: EvictionMetrics | None = None,
+    grace_period: int | None = None,
 ) -> NodeResult:
     """Run one pass of a drain over a node: try each pod once, unless the node has to wait, and say when to come back.
 
@@ -153,15 +158,17 @@ async def evict_node(
         budgets: Spares requests that would be refused, and releases the node when a budget allows its pods again.
         concurrency: Requests at a time.
         metrics: Where to count.
+        grace_period: Seconds for each pod to end. By default its own.
 
     Raises:
-        ValueError: `concurrency` is less than one, or a pod has no name, namespace or uid.
+        ValueError: `concurrency` is less than one, the grace period is negative, or a pod has no name, namespace or uid.
         TypeError: `api_client` cannot send requests.
     """
     from eviction import _request  # noqa: PLC0415 - as above
 
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
+    _require_grace_period(grace_period)
     client = _request.client_of(api_client)
     deadline = Deadline() if deadline is None else deadline
     refs = sorted({PodRef.of(pod) for pod in pods}, key=lambda pod: (pod.namespace, pod.name, pod.uid))
@@ -178,7 +185,7 @@ async def evict_node(
         if metrics is not None:
             metrics.throttled(permit.reason)
         return NodeResult(node, deadline.clamp(permit.requeue), (), permit)
-    attempt = _Attempt(client, deadline, concurrency, metrics)
+    attempt = _Attempt(client, deadline, concurrency, metrics, grace_period)
     with permit:
         mark = throttle.mark()
         predicted: dict[PodRef, Refusal] = {}
@@ -191,7 +198,7 @@ async def evict_node(
         _answer(permit, result)
     if budgets is not None:
         for pod, refusal in result.blocked.items():
-            if refusal.kind in _BUDGET_KINDS:
+            if refusal.kind in BUDGET_KINDS:
                 budgets.waiting(node, pod, since=mark)
         recheck_in = budgets.recheck_in(predicted)
         if recheck_in is not None and len(predicted) == len(result.blocked):  # the server itself refused nothing
@@ -201,7 +208,7 @@ async def evict_node(
     return evolve(result, requeue=deadline.clamp(permit.requeue))
 
 
-_BUDGET_KINDS: Final = frozenset(
+BUDGET_KINDS: Final = frozenset(
     {
         RefusalKind.BUDGET,
         RefusalKind.BUDGET_NOT_OBSERVED,
@@ -219,6 +226,7 @@ class _Attempt:
     deadline: Deadline
     concurrency: int
     metrics: EvictionMetrics | None
+    grace_period: int | None
 
     async def try_each(self, pods: list[PodRef]) -> dict[PodRef, EvictResult]:
         """Try each pod once. Requests without an answer when the deadline passes are cancelled."""
@@ -231,7 +239,7 @@ class _Attempt:
         async def one(pod: PodRef) -> None:
             async with slots:
                 began = clock()
-                result = results[pod] = await evict(self.client, pod)
+                result = results[pod] = await evict(self.client, pod, grace_period=self.grace_period)
                 if self.metrics is not None and result.outcome is not Outcome.TERMINATING:
                     kind = result.outcome if result.refusal is None else result.refusal.kind
                     self.metrics.attempted(kind, clock() - began)
@@ -306,14 +314,15 @@ def _describe(node: Hashable, blocked: Mapping[PodRef, Refusal]) -> str:
     """Return one line about the blocked pods of a node; empty if there are none."""
     if not blocked:
         return ""
-    lines = sorted(f"{pod.key} ({_reason(refusal)})" for pod, refusal in blocked.items())
+    lines = sorted(f"{pod.key} ({describe_refusal(refusal)})" for pod, refusal in blocked.items())
     more = f", and {len(lines) - SHOWN_PODS} more" if len(lines) > SHOWN_PODS else ""
     name = node[0] if isinstance(node, tuple) and node else node  # of a key such as (name, uid)
     pods = "pod" if len(lines) == 1 else "pods"
     return f"{name}: {len(lines)} {pods} not evicted: {', '.join(lines[:SHOWN_PODS])}{more}"
 
 
-def _reason(refusal: Refusal) -> str:
+def describe_refusal(refusal: Refusal) -> str:
+    """Return the reason of a refusal in words that stay the same from one attempt to the next."""
     text = _REASONS.get(refusal.kind)
     if text is None:
         return f"{refusal.kind}: {refusal.message}"

@@ -22,7 +22,7 @@ _FORGOTTEN: Final = 600.0
 
 
 class EvictionMetrics:
-    """Counts what `evict_node` does. Pass it there, and to `BudgetIndex` for the resume latency.
+    """Counts evictions. Pass it to `drain` or `Drainer`; or to `evict_node`, and to `BudgetIndex` for the resume latency.
 
     `eviction_attempts_total{result}` counts requests by outcome or kind of refusal, `eviction_throttled_total{reason}` passes
     over a node that had to wait. `eviction_blocked_keys` and `eviction_oldest_block_seconds` are read from the throttle at each
@@ -60,6 +60,11 @@ class EvictionMetrics:
             registry=registry,
         )
         registry.register(_Gauges(throttle))
+
+    @property
+    def throttle(self) -> EvictionThrottle:
+        """The throttle whose keys the gauges describe."""
+        return self._throttle
 
     def attempted(self, result: str, seconds: float) -> None:
         """Count one request by its `Outcome` or `RefusalKind`."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol, Self, TypeAlias
 
 from attrs import field, frozen
@@ -130,20 +130,35 @@ def pods_to_evict(
         if isinstance(pod, PodRef):
             raise TypeError(f"pods_to_evict needs whole pods; a PodRef such as {pod.key} does not know its controller")
         ref = PodRef.of(pod)
-        controller = _controller(pod)
-        if "kubernetes.io/config.mirror" in (read(pod, "metadata", "annotations") or {}):
+        if stays(pod):
             continue
-        if ref.phase not in FINISHED:
-            if controller == "DaemonSet":
-                continue
-            if controller is None and not force:
-                lost.setdefault("without a controller (force=True evicts them)", []).append(ref.key)
-            if not delete_emptydir_data and _has_emptydir(pod):
-                lost.setdefault("with an emptyDir volume (delete_emptydir_data=True evicts them)", []).append(ref.key)
+        for what, flag in losses(pod, force=force, delete_emptydir_data=delete_emptydir_data):
+            lost.setdefault(f"{what} ({flag}=True evicts them)", []).append(ref.key)
         chosen.append(ref)
     if lost:
         raise ValueError("; ".join(f"refuse to evict pods {why}: {', '.join(sorted(lost[why]))}" for why in lost))
     return chosen
+
+
+def stays(pod: PodLike) -> bool:
+    """Return whether no drain evicts the pod: it is static, or a running one of a DaemonSet."""
+    if "kubernetes.io/config.mirror" in (read(pod, "metadata", "annotations") or {}):
+        return True
+    return _controller(pod) == "DaemonSet" and not _finished(pod)
+
+
+def losses(pod: PodLike, *, force: bool, delete_emptydir_data: bool) -> Iterator[tuple[str, str]]:
+    """Yield each reason why an eviction would lose something for good, with the argument that accepts the loss."""
+    if _finished(pod):
+        return
+    if not force and _controller(pod) is None:
+        yield "without a controller", "force"
+    if not delete_emptydir_data and _has_emptydir(pod):
+        yield "with an emptyDir volume", "delete_emptydir_data"
+
+
+def _finished(pod: PodLike) -> bool:
+    return _text(read(pod, "status", "phase")) in FINISHED
 
 
 def _controller(pod: PodLike) -> str | None:

@@ -38,10 +38,17 @@ def selection(served: Served, request: RecordedRequest) -> Selection:
         return (
             (not namespace or stored.key[0] == namespace)
             and (not label_text or labels(stored.labels))
-            and (not field_text or fields(stored.tree))
+            and (not field_text or fields(stored.tree or _fields_of_unreadable(stored)))
         )
 
     return selected
+
+
+def _fields_of_unreadable(stored: Stored) -> dict[str, dict[str, str]]:
+    """A real server knows the name and the node of an object, even if a client cannot read the bytes that it gets."""
+    node = re.search(rb'"nodeName":\s*"([-.a-z0-9]*)"', stored.whole)
+    namespace, name = stored.key
+    return {"metadata": {"namespace": namespace, "name": name}, "spec": {"nodeName": node[1].decode() if node else ""}}
 
 
 def _check_fields(served: Served, selector: str) -> None:

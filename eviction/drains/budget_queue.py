@@ -1,0 +1,102 @@
+"""Nodes that share a budget take turns: the first gets all the headroom it needs, the second what is left, and so on.
+
+So the first machine is free early, and no two nodes ask the server for the same headroom.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from attrs import define, field
+
+from eviction.budgets import Place
+
+_LATE_SECONDS: Final = 2.0
+"""A node whose step is overdue by so long is passed over until it comes back: its caller may have given the drain up."""
+
+
+@define
+class Claim:
+    """The headroom that one node needs of one budget.
+
+    Attributes:
+        pods: How many of its pods wait for nothing but the budget.
+        waiting: The node is to be woken when its turn comes.
+        evicting: Its requests are under way.
+    """
+
+    pods: int = 0
+    waiting: bool = False
+    evicting: bool = False
+
+
+@define
+class BudgetQueue:
+    """The claims on each budget, oldest first.
+
+    Args:
+        headroom: Returns the evictions that a budget allows; None if that is not known.
+        step_due: Returns the time on the loop's clock at which a node's next step is due.
+        wake: Called with a node and the budget at which it has its turn.
+    """
+
+    _headroom: Callable[[Place], int | None]
+    _step_due: Callable[[str], float]
+    _wake: Callable[[str, Place], None]
+    _claims: dict[Place, dict[str, Claim]] = field(factory=dict, init=False)
+    _timers: dict[Place, asyncio.TimerHandle] = field(factory=dict, init=False)
+
+    def join(self, budget: Place, node: str) -> Claim:
+        """Return the claim of a node; a new one is the last in the queue."""
+        return self._claims.setdefault(budget, {}).setdefault(node, Claim())
+
+    def leave(self, budget: Place, node: str) -> None:
+        """Take a node out of the queue."""
+        if self._claims.get(budget, {}).pop(node, None) is not None and not self._claims[budget]:
+            del self._claims[budget]
+        self.offer(budget)
+
+    def nodes(self, budget: Place) -> list[str]:
+        """Return the nodes in the queue."""
+        return list(self._claims.get(budget, ()))
+
+    def share(self, budget: Place, node: str) -> float:
+        """Return how many pods a node may pass to `evict_node` now."""
+        return next((share for name, _, share in self._shares(budget) if name == node), 0)
+
+    def changed(self, budget: Place) -> None:
+        """Hand out the headroom of a budget's new status."""
+        if self._headroom(budget):
+            for claim in self._claims.get(budget, {}).values():
+                claim.waiting = claim.waiting or claim.pods > 0
+            self.offer(budget)
+
+    def offer(self, budget: Place) -> None:
+        """Wake the waiting nodes that have their turn."""
+        if timer := self._timers.pop(budget, None):
+            timer.cancel()
+        shares = list(self._shares(budget))
+        if shares and self._headroom(budget):  # in case that they do not come for it
+            self._timers[budget] = asyncio.get_running_loop().call_later(_LATE_SECONDS / 2, self.offer, budget)
+        for node, claim, _ in shares:
+            if claim.waiting and not claim.evicting:
+                claim.waiting = False
+                self._wake(node, budget)
+
+    def _shares(self, budget: Place) -> Iterator[tuple[str, Claim, float]]:
+        headroom, ahead = self._headroom(budget), 0
+        overdue = asyncio.get_running_loop().time() - _LATE_SECONDS
+        for node, claim in self._claims.get(budget, {}).items():
+            if not claim.evicting and self._step_due(node) < overdue:
+                continue
+            if not ahead:
+                # The first node also has its turn at a closed budget: `evict_node` probes it once per interval, for all.
+                yield node, claim, 1 if headroom is None else headroom or math.inf
+            elif headroom is not None and headroom > ahead:
+                yield node, claim, headroom - ahead
+            else:
+                return
+            ahead += claim.pods

@@ -1,0 +1,259 @@
+"""The fields of nodes and pods that a drain needs, and the requests for them. Every read here is a consistent one.
+
+They are Structs because an informer may hold one for each pod of the cluster.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from datetime import datetime
+from email.utils import parsedate_to_datetime
+from typing import Any, Final, TypedDict
+
+import msgspec
+from attrs import frozen
+
+from eviction.pods import PodRef
+from informer.client.lister_watcher import ApiListerWatcher
+from informer.client.single_request import exchange
+from informer.client.transport import errors_as_api_error
+from informer.errors import ApiError
+from informer.listerwatcher import ListOptions, Withheld
+from informer.objects import KubeObject
+from informer.resource import Resource
+
+NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
+PODS: Final = Resource("", "v1", "pods", kind="Pod")
+
+REQUEST_SECONDS: Final = 30.0
+MAX_REFUSALS: Final = 3
+"""Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
+
+_CORDON_TAINT: Final = "node.kubernetes.io/unschedulable"
+_NODE_NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
+
+_Annotations = TypedDict("_Annotations", {"kubernetes.io/config.mirror": str}, total=False)
+
+
+class _Fields(msgspec.Struct, rename="camel", frozen=True, gc=False):
+    pass
+
+
+class _Condition(_Fields, frozen=True):
+    type: str = ""
+    status: str = ""
+
+
+class _Status(_Fields, frozen=True):
+    phase: str = ""
+    conditions: tuple[_Condition, ...] | None = None
+
+    @property
+    def ready(self) -> str | None:
+        return next((one.status for one in self.conditions or () if one.type == "Ready"), None)
+
+
+class _Owner(_Fields, frozen=True):
+    kind: str = ""
+    uid: str = ""
+    controller: bool | None = None
+
+
+class _PodMetadata(_Fields, frozen=True):
+    name: str
+    namespace: str
+    uid: str
+    resource_version: str = ""
+    creation_timestamp: datetime | None = None
+    deletion_timestamp: datetime | None = None
+    deletion_grace_period_seconds: int | None = None
+    labels: dict[str, str] | None = None
+    annotations: _Annotations | None = None
+    owner_references: tuple[_Owner, ...] | None = None
+    finalizers: tuple[str, ...] | None = None
+
+
+class _Toleration(_Fields, frozen=True):
+    key: str = ""
+    operator: str = ""
+    value: str = ""
+    effect: str = ""
+
+
+class _Volume(_Fields, frozen=True):
+    empty_dir: _Fields | None = None
+
+
+class _PodSpec(_Fields, frozen=True):
+    node_name: str = ""
+    tolerations: tuple[_Toleration, ...] | None = None
+    volumes: tuple[_Volume, ...] | None = None
+
+
+class Pod(_Fields, frozen=True):
+    """A pod, shaped like a client's model so that `pods_to_evict` reads it."""
+
+    metadata: _PodMetadata
+    spec: _PodSpec
+    status: _Status = _Status()
+
+    def ref(self) -> PodRef:
+        """Return the reference for an eviction."""
+        meta, ready = self.metadata, self.status.ready
+        return PodRef(
+            name=meta.name,
+            namespace=meta.namespace,
+            uid=meta.uid,
+            terminating=meta.deletion_timestamp is not None,
+            labels=meta.labels or {},
+            phase=self.status.phase,
+            ready=None if ready is None else ready == "True",
+        )
+
+    @property
+    def controller_uid(self) -> str:
+        """The uid of the object that creates the pod again; empty if there is none."""
+        return next((owner.uid for owner in self.metadata.owner_references or () if owner.controller), "")
+
+    @property
+    def tolerates_cordon(self) -> bool:
+        """True if the scheduler may put it on a cordoned node."""
+        return any(
+            one.key in ("", _CORDON_TAINT)
+            and one.effect in ("", "NoSchedule")
+            and (one.operator == "Exists" or not one.value)
+            for one in self.spec.tolerations or ()
+        )
+
+
+class _ManagedFields(_Fields, frozen=True):
+    time: datetime | None = None
+    fields_v1: dict[str, dict[str, _Fields]] = {}
+
+
+class _NodeMetadata(_Fields, frozen=True):
+    name: str
+    uid: str
+    managed_fields: tuple[_ManagedFields, ...] | None = None
+
+
+class _Taint(_Fields, frozen=True):
+    key: str = ""
+    time_added: datetime | None = None
+
+
+class _NodeSpec(_Fields, frozen=True):
+    unschedulable: bool = False
+    taints: tuple[_Taint, ...] | None = None
+
+
+class Node(_Fields, frozen=True):
+    """A node."""
+
+    metadata: _NodeMetadata
+    spec: _NodeSpec = _NodeSpec()
+    status: _Status = _Status()
+
+    @property
+    def unreachable(self) -> bool:
+        """True if its kubelet has stopped reporting. One that reports "not ready" still ends its pods."""
+        return self.status.ready == "Unknown"
+
+    @property
+    def cordoned_at(self) -> float:
+        """A time on the server's clock, in whole seconds, by which the node was cordoned; infinite if none is recorded."""
+        managers = self.metadata.managed_fields or ()
+        times = [one.time for one in managers if "f:unschedulable" in one.fields_v1.get("f:spec", ())]
+        times = times or [one.time_added for one in self.spec.taints or () if one.key == _CORDON_TAINT]
+        return max((one.timestamp() for one in times if one is not None), default=float("inf"))
+
+
+def decode_pod(obj: KubeObject) -> Pod:
+    """Decode a pod for an informer."""
+    return msgspec.json.decode(obj.raw, type=Pod)
+
+
+def decode_node(obj: KubeObject) -> Node:
+    """Decode a node for an informer."""
+    return msgspec.json.decode(obj.raw, type=Node)
+
+
+def require_node_name(name: object) -> str:
+    """Return the name, or refuse it. In a field selector a wrong one could select no pod, which reads as an empty node."""
+    if not isinstance(name, str):
+        raise TypeError(f"a node is given by its name, such as 'node-1', not as {type(name).__name__}")
+    if not _NODE_NAME.fullmatch(name):
+        raise ValueError(f"{name!r:.300} is not the name of a node: use one name as `kubectl get nodes` shows it")
+    return name
+
+
+async def read_node(api: Any, name: str) -> tuple[Node, float]:
+    """Return a node, and the time on the server's clock."""
+    return await _node_request(api, "GET", name)
+
+
+async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
+    """Cordon or uncordon a node, and return as `read_node` does."""
+    return await _node_request(
+        api,
+        "PATCH",
+        name,
+        body={"spec": {"unschedulable": cordoned or None}},
+        content_type="application/merge-patch+json",
+        # A field manager of its own keeps the time of the cordon apart from the program's other writes.
+        query={"fieldManager": "kube-informer-cordon"} | ({"dryRun": "All"} if dry_run else {}),
+    )
+
+
+async def _node_request(api: Any, method: str, name: str, **more: Any) -> tuple[Node, float]:
+    what = f"{method.lower()} node {require_node_name(name)}"
+    with errors_as_api_error(what, REQUEST_SECONDS):
+        reply = await exchange(api, method, NODES.path(name=name), timeout=REQUEST_SECONDS, **more)
+    try:
+        node = msgspec.json.decode(reply.checked(what), type=Node)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise ApiError(f"{what}: unreadable answer: {error}", reason="UnreadableAnswer") from None
+    try:
+        return node, parsedate_to_datetime(reply.headers.get("Date", "")).timestamp()
+    except (ValueError, OverflowError):
+        return node, time.time()
+
+
+@frozen
+class PodList:
+    """The pods of one node, and by key the problem of each that cannot be read."""
+
+    pods: list[Pod]
+    unreadable: dict[str, str]
+    resource_version: str
+
+
+async def list_pods(api: Any, node: str) -> PodList:
+    """Return the pods of a node, as they are now."""
+    source = ApiListerWatcher(api, PODS, field_selector=f"spec.nodeName={node}")
+    pods, unreadable, token = [], {}, ""
+    while True:
+        page = await source.list(ListOptions(continue_token=token))
+        if page.unidentifiable:
+            unreadable["a pod"] = "it has no usable name"
+        for item in page.items:
+            if isinstance(item, Withheld):
+                unreadable[item.key] = item.entry.summary
+                continue
+            try:
+                pods.append(decode_pod(item.object))
+            except (msgspec.DecodeError, ValueError, RecursionError) as error:
+                unreadable[item.key] = str(error)
+        if not (token := page.continue_token):
+            return PodList(pods, unreadable, page.resource_version)
+
+
+def is_refusal(error: ApiError) -> bool:
+    """Return whether the server refuses the request itself, so that waiting does not help."""
+    return 300 <= error.status < 500 and error.status not in (408, 409, 410, 429)
+
+
+def retry_delay(failures: int, error: ApiError) -> float:
+    """Return the seconds to wait after so many failed requests in a row."""
+    return max(2.0 ** min(failures - 1, 4), min(error.retry_after or 0.0, 300.0))

@@ -1,0 +1,472 @@
+"""Drain nodes in steps that never wait for a pod or a budget."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import math
+from collections.abc import Callable, Collection, Coroutine, Hashable, Iterable, Mapping
+from typing import Any, Final, NamedTuple, TypeVar
+
+from attrs import define, evolve, field
+
+from eviction.budgets import BudgetIndex, Place
+from eviction.deadline import Deadline
+from eviction.drains import cluster
+from eviction.drains.budget_queue import BudgetQueue
+from eviction.drains.cluster import MAX_REFUSALS, NODES, PODS, Node, Pod
+from eviction.drains.node_state import NodeState, PodState, Rules
+from eviction.drains.progress import NodeProgress
+from eviction.drains.watches import Watch
+from eviction.evict import BUDGET_KINDS, evict_node
+from eviction.metrics import EvictionMetrics
+from eviction.pass_results import PassResults
+from eviction.pods import read
+from eviction.refusal import Refusal, RefusalKind
+from eviction.requeue import Requeue, soonest
+from eviction.throttle import EvictionThrottle
+from informer.changes import Added, Change, Quarantined, Removed, Updated
+from informer.errors import ApiError
+from informer.factory import InformerFactory
+from informer.objects import KubeObject
+from informer.resource import Resource
+
+_log = logging.getLogger("eviction.drain")
+
+T = TypeVar("T")
+
+REQUESTS_AT_ONCE: Final = 20
+TIME_IS_UP: Final = "time is up"
+NO_SUCH_NODE: Final = "the node does not exist"
+
+_BUDGETS: Final = [
+    Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")
+]
+_FEW_NODES: Final = 10
+_STEP_SECONDS: Final = 30.0
+"""The longest time between two steps of a node."""
+_FORGET_SECONDS: Final = 600.0
+
+
+class _Group(NamedTuple):
+    """Pods of a node that are throttled together: those of one budget, one that a webhook holds back, or all others.
+
+    With one key for the whole node, each budget that opens would cost a refusal for everything else that blocks the node.
+    """
+
+    node: str
+    budget: Place | None = None
+    pod_uid: str = ""
+
+    @property
+    def key(self) -> Hashable:
+        return self if self.budget or self.pod_uid else self.node
+
+
+@define(eq=False)
+class _Drain:
+    """The drain of one node between two steps. Times are on the loop's clock."""
+
+    state: NodeState
+    lock: asyncio.Lock = field(factory=asyncio.Lock)
+    groups: set[_Group] = field(factory=set)
+    step_due: float = math.inf
+    expiry: asyncio.TimerHandle | None = None
+    read_at: float = -math.inf
+    must_read: bool = True
+    watched: bool = False  # the informers were live when the last read began
+    errors: list[ApiError] = field(factory=list)  # of the last few reads, since one succeeded
+
+
+class Drainer:
+    """Drains nodes for an operator, whose reconcile function must not wait. Make one for the process.
+
+        drainer = Drainer(manager.factory, wake=controller.add)
+        progress = await drainer.step(node.name)  # in reconcile, which returns progress.requeue
+
+    A node and its pods are read from the server before the first eviction, and again before the node is called done. In
+    between, informers say what changes; they start with the first step. All that is remembered is a hint: after a restart a
+    drain goes on from what the cluster says.
+
+    Args:
+        factory: A running factory, for its client and for informers of pods, budgets and cordoned nodes.
+        wake: Called with the name of a node that needs a step before its `requeue` is due. It must not block.
+        nodes: The only nodes that will be drained, if they are known. For up to ten, only their pods are watched.
+        force: Also evict pods without a controller. Nothing creates them again.
+        delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
+        pod_selector: Evict only pods with these labels, as in `kubectl -l`.
+        grace_period: Seconds for each pod to end, by default its own. 0 counts as 1, since it would delete by force.
+        throttle: Paces refused evictions. By default that of `metrics`, or one with an interval of 30 s.
+        metrics: Where to count.
+
+    Raises:
+        TypeError: `factory` is not a factory, or `wake` not a plain function.
+        ValueError: A node's name, the selector or the grace period is not valid.
+    """
+
+    def __init__(
+        self,
+        factory: InformerFactory,
+        /,
+        *,
+        wake: Callable[[str], object],
+        nodes: Collection[str] | None = None,
+        force: bool = False,
+        delete_emptydir_data: bool = False,
+        pod_selector: str = "",
+        grace_period: int | None = None,
+        throttle: EvictionThrottle | None = None,
+        metrics: EvictionMetrics | None = None,
+    ) -> None:
+        if not isinstance(factory, InformerFactory):
+            raise TypeError(
+                f"a Drainer needs an InformerFactory, such as manager.factory, not {type(factory).__name__}"
+            )
+        if not callable(wake) or inspect.iscoroutinefunction(wake):
+            raise TypeError("wake must be a plain function that takes a node's name, such as controller.add")
+        for name, given, kind in (("throttle", throttle, EvictionThrottle), ("metrics", metrics, EvictionMetrics)):
+            if given is not None and not isinstance(given, kind):
+                raise TypeError(f"{name} is an {kind.__name__}, not {type(given).__name__}")
+        self._api, self._on_wake, self._metrics = factory.api_client, wake, metrics
+        self._rules = Rules.of(
+            force=force, delete_emptydir_data=delete_emptydir_data, pod_selector=pod_selector, grace_period=grace_period
+        )
+        self._loop = asyncio.get_running_loop()
+        self._now = self._loop.time
+        self._throttle = throttle or (metrics.throttle if metrics else EvictionThrottle(clock=self._now))
+        self._budgets = BudgetIndex(self._throttle, wake=self._on_released, metrics=metrics)
+        self._queue = BudgetQueue(self._budgets.headroom, self._step_due, self._on_turn)
+        self._slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
+        self._drains: dict[str, _Drain] = {}
+        self._only = None if nodes is None else set(node_names(nodes))
+
+        # Each watch holds one of the client's connections.
+        pool = getattr(getattr(self._api, "configuration", None), "connection_pool_maxsize", None) or math.inf
+        few = sorted(self._only) if self._only and len(self._only) <= min(_FEW_NODES, pool / 4) else []
+        by_node = [f"spec.nodeName={node}" for node in few] or ["spec.nodeName!="]
+        polls = "a drain would not have to poll"
+        waits = f"a drain would use a budget as soon as it opens, instead of asking every {self._throttle.interval:g} s"
+        self._pod_watch = Watch(factory, [PODS], by_node, cluster.decode_pod, self._on_pod, polls)
+        self._node_watch = Watch(
+            factory, [NODES], ["spec.unschedulable=true"], cluster.decode_node, self._on_node, polls
+        )
+        self._budget_watch = Watch(factory, _BUDGETS, ["metadata.name!="], KubeObject.to_dict, self._on_budget, waits)
+
+    async def step(self, node: str, /, *, deadline: Deadline | None = None) -> NodeProgress:
+        """Cordon the node, evict the pods that can go now, and report. Trouble with the cluster is reported, not raised.
+
+        Args:
+            node: Its name.
+            deadline: After it, a step changes nothing: it reports `done` or `failed`, and asks for no requeue.
+
+        Raises:
+            TypeError: `node` is not a text, or `deadline` not a `Deadline`.
+            ValueError: No node can have this name, or it is not one of `nodes`.
+        """
+        cluster.require_node_name(node)
+        if self._only is not None and node not in self._only:
+            raise ValueError(
+                f"{node} is not among the `nodes` of this Drainer; leave that argument out to drain any node"
+            )
+        if not isinstance(deadline, Deadline | None):
+            raise TypeError(f"deadline is a Deadline, such as Deadline.since(started_at, 600), not {deadline!r}")
+        if node not in self._drains:
+            self._drains[node] = _Drain(NodeState(node, self._rules))
+        drain, delay = self._drains[node], 0.0
+        async with drain.lock:
+            drain.step_due = math.inf
+            self._forget_in(drain, None)
+            try:
+                progress = await self._step(drain, deadline or Deadline())
+                delay = progress.requeue.delay or 0.0
+            finally:
+                drain.step_due = min(drain.step_due, self._now() + delay)
+                if self._drains.get(node) is drain:
+                    self._forget_in(drain, _FORGET_SECONDS)
+                else:
+                    self._keep_groups(drain, ())
+        return progress
+
+    def forget(self, node: str, /) -> None:
+        """Give up the drain of a node, which stays cordoned. Ten minutes without a step do the same."""
+        if (drain := self._drains.pop(node, None)) is not None:
+            self._forget_in(drain, None)
+            self._keep_groups(drain, ())
+
+    async def _step(self, drain: _Drain, deadline: Deadline) -> NodeProgress:
+        state = drain.state
+        try:
+            # After the deadline the node is still read: it may have been drained in time.
+            async with asyncio.timeout(deadline.remaining() or None):
+                watches = (self._pod_watch, self._node_watch, self._budget_watch)
+                await run_all(watch.start() for watch in watches)
+                if self._read_due(drain) <= self._now() + 1e-6 and (end := await self._read(drain, deadline)):
+                    self.forget(state.name)
+                    return end
+        except TimeoutError:
+            drain.must_read = True
+        if drain.errors or deadline.expired or any(pod.objection for pod in state.pending()):
+            self._keep_groups(drain, drain.groups if drain.errors else (), queued=False)
+            requeue = Requeue.DONE
+        else:
+            requeue = await self._evict(drain, deadline)
+        progress = state.progress(self._now())
+        if drain.errors:
+            refused = sum(map(cluster.is_refusal, drain.errors[-MAX_REFUSALS:])) == MAX_REFUSALS
+            progress = evolve(progress, problem=str(drain.errors[-1]), failed=refused)
+        if deadline.expired:
+            self._keep_groups(drain, ())
+            return timed_out(progress)
+        due = max(self._now() + 1, self._budget_watch.retry_at)
+        if drain.errors or drain.must_read or state.leaving(self._now()) or not state.pending():
+            due = min(due, self._read_due(drain))
+        requeue = soonest(requeue, Requeue.after(min(due - self._now(), _STEP_SECONDS)))
+        return evolve(progress, requeue=deadline.clamp(requeue))
+
+    # ------------------------------------------------------------------ reading
+
+    def _read_due(self, drain: _Drain) -> float:
+        """Return the time from which on a step reads the node and its pods again."""
+        state, now = drain.state, self._now()
+        if drain.errors:
+            return drain.read_at + cluster.retry_delay(len(drain.errors), drain.errors[-1])
+        leaving, pending = state.leaving(now), state.pending()
+        if drain.must_read or not (leaving or pending or state.unreadable):
+            return now
+        since = min((pod.leaving_since or now for pod in leaving), default=now)
+        if not (drain.watched and self._watched()):
+            # Poll: about ten nodes a second at most, and less often the longer a pod takes.
+            due = drain.read_at + min(max(1, len(self._drains) / 10, (drain.read_at - since) / 10), _STEP_SECONDS)
+        elif leaving:
+            # A watch can die in silence. An eviction that it has not shown after a few seconds is a sign of that.
+            due = max(drain.read_at, since) + (_STEP_SECONDS if all(pod.ref.terminating for pod in leaving) else 5)
+        else:
+            due = drain.read_at + _STEP_SECONDS if state.unreadable else math.inf
+        return min(due, max(pod.grace_ends for pod in leaving)) if leaving and state.unreachable else due
+
+    def _watched(self) -> bool:
+        return self._pod_watch.live and self._node_watch.live
+
+    async def _read(self, drain: _Drain, deadline: Deadline) -> NodeProgress | None:
+        """Cordon the node if need be, then list its pods. Returns the last report if that ends the drain."""
+        state, node = drain.state, None
+        try:
+            async with self._slots:
+                drain.must_read, drain.watched = False, self._watched()
+                node, server_time = await cluster.read_node(self._api, state.name)
+                if state.node is not None and state.node.metadata.uid != node.metadata.uid:
+                    problem = "the node was replaced by a new one of the same name"
+                    return evolve(state.progress(self._now()), failed=True, problem=problem, requeue=Requeue.after(1))
+                if not node.spec.unschedulable and not deadline.expired:
+                    if state.node is not None:
+                        _log.warning("%s: was uncordoned during its drain; cordoning it again", state.name)
+                        state.node = None  # the pods that have come meanwhile came before this cordon
+                    node, server_time = await cluster.set_cordoned(self._api, state.name, cordoned=True)
+                server_ahead = server_time - self._now()
+                with state.listing():
+                    listed = await cluster.list_pods(self._api, state.name)
+                    state.on_list(node, listed, self._now(), server_ahead=server_ahead)
+                    progress = state.progress(self._now())
+        except ApiError as error:
+            if node is None and error.status == 404:
+                return evolve(state.progress(self._now()), failed=True, problem=NO_SUCH_NODE)
+            drain.errors = [*drain.errors[-4:], error]
+            return None
+        except asyncio.CancelledError:
+            drain.must_read = True
+            raise
+        finally:
+            drain.read_at = self._now()
+        drain.errors = []
+        drain.must_read |= not node.spec.unschedulable
+        if progress.blocked or state.pending() or drain.must_read:
+            return None
+        progress = evolve(progress, done=True)
+        if progress.unconfirmed or progress.left:
+            _log.warning("%s", progress.message)
+        return progress
+
+    # ------------------------------------------------------------------ evicting
+
+    async def _evict(self, drain: _Drain, deadline: Deadline) -> Requeue:
+        """Run one pass over each group of the node's pods."""
+        node, results = drain.state.name, PassResults(clock=self._now)
+        groups: dict[_Group, list[PodState]] = {}
+        for pod in drain.state.pending():
+            if pod.not_before > self._now():
+                results.add(pod.ref, Requeue.after(pod.not_before - self._now()))
+            elif _held_by_webhook(pod):
+                groups[_Group(node, pod_uid=pod.ref.uid)] = [pod]
+            else:
+                groups.setdefault(_Group(node, self._budgets.budget_of(pod.ref)), []).append(pod)
+        self._keep_groups(drain, groups)
+
+        async def one(group: _Group, pods: list[PodState]) -> None:
+            evict = self._evict_group if group.budget is None else self._evict_in_turn
+            results.add(group, await evict(drain, group, pods, deadline))
+
+        await run_all(one(group, pods) for group, pods in groups.items())
+        return results.requeue
+
+    async def _evict_in_turn(self, drain: _Drain, group: _Group, pods: list[PodState], deadline: Deadline) -> Requeue:
+        """Evict as many pods of one budget as the nodes before this one leave room for."""
+        assert group.budget is not None
+        claim = self._queue.join(group.budget, group.node)
+        claim.pods = len(pods)
+        share = int(min(self._queue.share(group.budget, group.node), len(pods)))
+        for pod in pods[share:]:
+            pod.refusal = Refusal(RefusalKind.BUDGET, "waits for its turn", group.budget[1])
+        if not share:
+            claim.waiting = True
+            return Requeue.DONE
+        claim.waiting, claim.evicting = False, True
+        try:
+            requeue = await self._evict_group(drain, group, pods[:share], deadline)
+        finally:
+            claim.evicting = False
+        rest = [pod for pod in drain.state.pending() if pod in pods and not _held_by_webhook(pod)]
+        # A node with other trouble must not sit on the headroom.
+        claim.pods = len(rest) if all(pod.refusal is None or pod.refusal.kind in BUDGET_KINDS for pod in rest) else 0
+        claim.waiting = claim.pods > 0 and (claim.waiting or requeue == Requeue.DONE)
+        self._queue.offer(group.budget)
+        return requeue
+
+    async def _evict_group(self, drain: _Drain, group: _Group, pods: list[PodState], deadline: Deadline) -> Requeue:
+        """Run `evict_node` over some pods, and return when the throttle allows the next attempt."""
+        for pod in pods:
+            drain.state.on_attempt(pod)
+        async with self._slots:
+            result = await evict_node(
+                self._api,
+                group.key,
+                [pod.ref for pod in pods],
+                throttle=self._throttle,
+                deadline=deadline,
+                budgets=None if group.pod_uid else self._budgets,
+                # Evictions under one budget conflict inside the server, which then sleeps for half a second.
+                concurrency=1 if group.budget else max(1, min(5, REQUESTS_AT_ONCE // (len(self._drains) + 1))),
+                metrics=self._metrics,
+                grace_period=self._rules.grace_period,
+            )
+        for one in result.results:
+            drain.state.on_result(one, self._now())
+        if not result.blocked:
+            return Requeue.DONE if result.denied is None else result.requeue
+        held = [] if group.pod_uid else [pod for pod in pods if _held_by_webhook(pod)]
+        for pod in held:  # it takes its wait along to a group of its own
+            own = _Group(group.node, pod_uid=pod.ref.uid)
+            drain.groups.add(own)
+            if pod.refusal is not None and (permit := self._throttle.acquire(own)):
+                permit.refused(pod.refusal)
+        if (held and group.budget) or any(0 < pod.unauthorized < MAX_REFUSALS for pod in pods):
+            self._throttle.release(group.key)
+            return Requeue.after(1)
+        return result.requeue
+
+    def _keep_groups(self, drain: _Drain, groups: Iterable[_Group], *, queued: bool = True) -> None:
+        """Forget the node's other groups. Unless `queued`, these give up their turns as well."""
+        before, drain.groups = drain.groups, set(groups)
+        for group in before:
+            if group not in drain.groups:
+                self._throttle.forget(group.key)
+                self._budgets.forget(group.key)
+            if group.budget is not None and not (queued and group in drain.groups):
+                self._queue.leave(group.budget, group.node)
+
+    def _forget_in(self, drain: _Drain, seconds: float | None) -> None:
+        if drain.expiry is not None:
+            drain.expiry.cancel()
+        drain.expiry = None if seconds is None else self._loop.call_later(seconds, self.forget, drain.state.name)
+
+    # ------------------------------------------------------------------ waking
+
+    def _step_due(self, node: str) -> float:
+        return self._drains[node].step_due if node in self._drains else -math.inf
+
+    def _wake(self, node: str) -> None:
+        if (drain := self._drains.get(node)) is not None:
+            drain.step_due = min(drain.step_due, self._now())
+            self._on_wake(node)
+
+    def _on_released(self, key: Hashable) -> None:
+        self._wake(key.node if isinstance(key, _Group) else str(key))
+
+    def _on_turn(self, node: str, budget: Place) -> None:
+        self._throttle.release(_Group(node, budget))
+        self._wake(node)
+
+    def _on_pod(self, change: Change[Pod]) -> None:
+        pod = _latest(change)
+        if pod is None or (drain := self._drains.get(pod.spec.node_name)) is None:
+            return
+        if isinstance(change, Quarantined) or f"{pod.metadata.namespace}/{pod.metadata.name}" in drain.state.unreadable:
+            drain.must_read = True
+        elif not drain.state.on_event(pod, self._now(), gone=isinstance(change, Removed)):
+            return
+        self._wake(drain.state.name)
+
+    def _on_node(self, change: Change[Node]) -> None:
+        node = _latest(change)
+        if node is None or (drain := self._drains.get(node.metadata.name)) is None:
+            return
+        removed = isinstance(change, Removed)  # deleted or uncordoned
+        if removed and not drain.lock.locked():
+            self._forget_in(drain, 5.0)  # a controller runs no step for a node that is gone
+        if removed or node.unreachable != drain.state.unreachable:
+            drain.must_read = True
+            self._wake(drain.state.name)
+
+    def _on_budget(self, change: Change[dict[str, Any]]) -> None:
+        budget = _latest(change)
+        if isinstance(change, Quarantined):
+            self._budgets.quarantined(budget, change.entry)
+        elif isinstance(change, Removed):
+            self._budgets.drop(budget)
+        else:
+            self._budgets.set(budget, api_version=f"policy/{self._budget_watch.informers[0].resource.version}")
+        if budget is None:
+            return
+        place = (budget["metadata"]["namespace"], budget["metadata"]["name"])
+        self._queue.changed(place)
+        if not isinstance(change, Updated) or _coverage(change.old) != _coverage(budget):
+            for node in self._queue.nodes(place):
+                self._wake(node)
+
+
+def _held_by_webhook(pod: PodState) -> bool:
+    return pod.refusal is not None and pod.refusal.kind is RefusalKind.WEBHOOK_WAIT
+
+
+def _coverage(budget: dict[str, Any]) -> object:
+    """Return the parts of a budget that say which pods need its headroom."""
+    return [read(budget, "spec", name) for name in ("selector", "unhealthyPodEvictionPolicy")]
+
+
+def _latest(change: Change[T]) -> T | None:
+    """Return the last readable state of the object that changed."""
+    if isinstance(change, Added | Removed):
+        return change.object
+    return change.new if isinstance(change, Updated) else change.old
+
+
+def timed_out(progress: NodeProgress) -> NodeProgress:
+    """Return the report for a drain whose deadline found it in this state."""
+    problem = "; ".join(filter(None, (TIME_IS_UP, progress.problem)))
+    return evolve(progress, failed=True, problem=problem, requeue=Requeue.DONE)
+
+
+def node_names(nodes: str | Iterable[str]) -> list[str]:
+    """Return one name or several as a list, checked and without duplicates."""
+    several = isinstance(nodes, Iterable) and not isinstance(nodes, str | bytes | Mapping | KubeObject)
+    return list(dict.fromkeys(map(cluster.require_node_name, nodes if several else [nodes])))
+
+
+async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Run calls side by side. The first exception cancels the others and is raised as it is, not in a group."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(call) for call in calls]
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from errors.exceptions[0].__cause__
+    return [task.result() for task in tasks]

@@ -1,0 +1,104 @@
+"""The reports of a drain: about one node, about all of them, and the error that carries one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from attrs import field, frozen
+
+from eviction.evict import SHOWN_PODS
+from eviction.requeue import Requeue
+from informer.errors import InformerError
+
+TERMINATING = "terminating"
+
+
+@frozen
+class NodeProgress:
+    """The state of one node's drain. Pods are given as `namespace/name`.
+
+    Attributes:
+        node: Its name.
+        done: It is cordoned, and every pod that had to go is gone. Never true in a dry run.
+        failed: Waiting does not help: time is up, or a person has to act.
+        problem: The trouble of the node as a whole, such as "time is up" or a failed request; empty if there is none.
+        blocked: The pods in the way, terminating ones included, each with the reason.
+        evicted: The pods that this drain has evicted; in a dry run, those that it would evict.
+        left: The pods that came after the cordon and tolerate it. They stay, since they would come back.
+        unconfirmed: The pods of an unreachable node whose grace period is over. They may still be running.
+        dry_run: Nothing was changed.
+        requeue: When to call `Drainer.step` again, unless `wake` comes first. Not part of equality.
+    """
+
+    node: str
+    done: bool = False
+    failed: bool = False
+    problem: str = ""
+    blocked: Mapping[str, str] = field(factory=dict, hash=False)
+    evicted: tuple[str, ...] = ()
+    left: tuple[str, ...] = ()
+    unconfirmed: tuple[str, ...] = ()
+    dry_run: bool = False
+    requeue: Requeue = field(default=Requeue.DONE, eq=False)
+
+    @property
+    def message(self) -> str:
+        """One line for a status condition, which stays the same while nothing changes. It shortens long lists; `str()` does not."""
+        return self._text(SHOWN_PODS)
+
+    def __str__(self) -> str:
+        return self._text(None)
+
+    def _text(self, limit: int | None) -> str:
+        def pods(names: Collection[str], what: str) -> str:
+            shown = sorted(names)[:limit]
+            more = f", and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
+            return f"{len(names)} pod{'s' * (len(names) > 1)} {what}: {', '.join(shown)}{more}" if names else ""
+
+        parts = (
+            "drained" if self.done else self.problem,
+            pods(self.evicted if self.dry_run else (), "would be evicted"),
+            pods(
+                [f"{pod} ({why})" for pod, why in self.blocked.items() if not why.startswith(TERMINATING)],
+                "not evicted",
+            ),
+            pods(
+                [f"{pod} ({why})" for pod, why in self.blocked.items() if why.startswith(TERMINATING)], "not gone yet"
+            ),
+            pods(self.left, "left, which came after the cordon and would come back"),
+            pods(self.unconfirmed, "unconfirmed, since the node is unreachable"),
+        )
+        return f"{self.node}: {'; '.join(filter(None, parts)) or 'no pod to evict'}"
+
+
+@frozen
+class DrainResult:
+    """The result of `drain`. `str()` has one line for each node.
+
+    Attributes:
+        nodes: The last state of each node, by name.
+    """
+
+    nodes: Mapping[str, NodeProgress]
+
+    @property
+    def done(self) -> bool:
+        """True if every node is drained."""
+        return all(node.done for node in self.nodes.values())
+
+    def __str__(self) -> str:
+        return "\n".join(map(str, self.nodes.values()))
+
+
+class DrainError(InformerError):
+    """Not every node was drained. The message names each node and pod in the way, and why. Nodes stay cordoned.
+
+    Attributes:
+        result: The state of all nodes, the drained ones included.
+    """
+
+    def __init__(self, result: DrainResult) -> None:
+        lines = [str(node) for node in result.nodes.values() if not node.done]
+        head = [f"{len(lines)} of {len(result.nodes)} nodes not drained"] if len(result.nodes) > 1 else []
+        super().__init__("\n".join(head + lines))
+        self.result = result

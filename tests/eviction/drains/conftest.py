@@ -1,0 +1,15 @@
+"""The simulated cluster, in place of the plain fake server."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from .simulation import Simulation
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Simulation]:
+    async with Simulation() as server:
+        yield server

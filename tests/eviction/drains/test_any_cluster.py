@@ -1,0 +1,137 @@
+"""Drains of generated workloads and budgets, with restarts of the program and outages of the server."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from attrs import frozen
+from hypothesis import event, given, settings
+from hypothesis import strategies as st
+
+from eviction import DrainError, NodeProgress, drain
+from informer.testing import End, faults, match, run
+
+from .simulation import GRACE, TOLERATES, Simulation
+
+DRAINED = ["n0", "n1", "n2"]
+KINDS: dict[str, dict[str, Any]] = {
+    "plain": {},
+    "slow": {"stops_after": 20},
+    "tolerating": {"tolerations": TOLERATES, "comes_back": True},
+    "daemon": {"owner": "DaemonSet"},
+    "static": {"owner": "Node"},
+    "bare": {"owner": ""},
+    "stuck": {"stops_after": None},
+}
+OUTAGES = {
+    "errors": (match(), faults.status_answer(500, "InternalError", "etcd is away")),
+    "overload": (match(), faults.Answer(429, "later", headers={"Retry-After": "3"})),
+    "silence": (match(), faults.NoAnswer()),
+    "slow": (match(), faults.Delay(1.5)),
+    "deaf watches": (match("watch"), faults.DropEvents()),
+    "lost answers": (match("create"), faults.Cut(after_bytes=5)),
+}
+MOMENTS = st.sampled_from([0, 0.3, 1.1, 2, 4.2, 9, 31])
+
+
+@frozen
+class Scene:
+    pods: list[tuple[str, str, str]]  # node, app, kind
+    budgets: dict[str, tuple[int, float]]  # what each allows, from when on
+    outages: list[tuple[str, float, float]]  # which, when, how long
+    restarts: list[float]
+    late_pod_at: float
+    unreachable: bool  # n2
+    force: bool
+    timeout: float
+
+
+SCENES = st.builds(
+    Scene,
+    pods=st.lists(
+        st.tuples(
+            st.sampled_from([*DRAINED, "n3"]), st.sampled_from("abcx"), st.sampled_from(["plain"] * 4 + [*KINDS])
+        ),
+        min_size=4,
+        max_size=10,
+    ),
+    budgets=st.dictionaries(st.sampled_from("abc"), st.tuples(st.sampled_from([1, 1, 2, 0]), MOMENTS), min_size=1),
+    outages=st.lists(st.tuples(st.sampled_from([*OUTAGES]), MOMENTS, st.sampled_from([1, 8, 40])), max_size=2),
+    restarts=st.lists(MOMENTS, max_size=2),
+    late_pod_at=MOMENTS,
+    unreachable=st.booleans(),
+    force=st.booleans(),
+    timeout=st.sampled_from([600, 600, 40, 3]),
+)
+
+
+async def play(scene: Scene, server: Simulation, api: Any) -> None:
+    server.nodes(4)
+    server.report("n2", "Unknown" if scene.unreachable else "True")
+    must_go, may_go, hopeless = set(), set(), set()
+    for node, app, kind in scene.pods:
+        name = server.pod(node, app, **KINDS[kind])
+        if node in DRAINED and app != "x" and kind not in ("daemon", "static"):
+            must_go.add(name)
+            if scene.force or kind != "bare":
+                may_go.add(name)
+            never_stops = kind == "stuck" and not (scene.unreachable and node == "n2")
+            if name not in may_go or never_stops or scene.budgets.get(app, (1, 0))[0] == 0:
+                hopeless.add(node)
+
+    def add_late_pod() -> None:
+        must_go.add(name := server.pod("n0", "late"))
+        may_go.add(name)
+
+    def begin(outage: str, seconds: float) -> None:
+        server.later(seconds, server.faults.remove, server.faults.add(*OUTAGES[outage], times=None))
+        server.end_watches(end=End.RESET)
+
+    def check(progress: NodeProgress) -> None:
+        if progress.done:
+            dead = scene.unreachable and progress.node == "n2"
+            over = {name for at, _, name in server.evicted if dead and at + GRACE <= server.elapsed + 0.001}
+            assert must_go.intersection(server.on(progress.node)) <= over, "done with a pod left that had to go"
+            assert server.cordoned(progress.node)
+
+    server.later(scene.late_pod_at + 0.01, add_late_pod)
+    for app, (allowed, at) in scene.budgets.items():
+        server.budget(app, 0)
+        server.later(at, server.budget, app, allowed)
+    for outage, at, seconds in scene.outages:
+        server.later(at, begin, outage, seconds)
+
+    call = partial(
+        drain, api, DRAINED, timeout=scene.timeout, force=scene.force, pod_selector="app!=x", on_progress=check
+    )
+    for seconds in scene.restarts:
+        with suppress(TimeoutError, DrainError):
+            await asyncio.wait_for(call(), seconds)
+    began = server.elapsed
+    try:
+        result = await call()
+    except DrainError as error:
+        result = error.result
+    event(f"done: {result.done}")
+    assert server.elapsed - began <= scene.timeout + 0.001, "no end by the deadline"
+    assert {name for _, _, name in server.evicted} <= may_go, "evicted a pod that had to stay"
+    assert not any(one.method == "DELETE" for one in server.requests)
+    assert len(server.requests) < 600, "a busy loop"
+    if scene.timeout == 600:
+        assert {name for name, node in result.nodes.items() if not node.done} == hopeless, str(result)
+
+
+@settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
+@given(SCENES)
+def test_any_drain(scene: Scene) -> None:
+    """When anything happens, it should never be done too early, evict only what has to go, and end by the deadline."""
+
+    async def main() -> None:
+        async with Simulation() as server, server.api_client() as api:
+            await play(scene, server, api)
+
+    run(main())

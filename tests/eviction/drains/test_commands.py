@@ -1,0 +1,420 @@
+"""`drain`, `cordon` and `uncordon` on the virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import pickle
+from collections.abc import Callable
+from itertools import groupby
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from eviction import DrainError, EvictionMetrics, EvictionThrottle, NodeProgress, cordon, drain, uncordon
+from informer import ApiError, Resource
+from informer.testing import faults, match
+from informer.testing.eviction import BETA_BUDGETS, BUDGETS, budget
+from tests.clients import CLIENTS, open_client
+
+from .simulation import EVICTION, GRACE, NODES, PODS, TOLERATES, Simulation
+
+BROKEN = faults.status_answer(500, "InternalError", "etcd is away")
+FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
+
+
+def logged(caplog: pytest.LogCaptureFixture, level: int = logging.WARNING) -> list[str]:
+    return [one.getMessage() for one in caplog.records if one.levelno >= level]
+
+
+async def failure(api: Any, nodes: Any, **options: Any) -> DrainError:
+    with pytest.raises(DrainError) as raised:
+        await drain(api, nodes, **{"timeout": 100, **options})
+    return raised.value
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+async def test_cordon_drain_uncordon(server: Simulation, client: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a node is drained, it should return once the pods are gone, and leave DaemonSets, static pods and other nodes."""
+    server.nodes(2)
+    web = server.pod("n0", stops_after=17)
+    stay = [server.pod("n0", "agent", owner="DaemonSet"), server.pod("n0", "etcd", owner="Node"), server.pod("n1")]
+    async with open_client(client, server.url) as api:
+        result = await drain(api, "n0")
+        assert (result.done, str(result), result.nodes["n0"].evicted) == (True, "n0: drained", (f"default/{web}",))
+        assert (server.elapsed, server.on("n0") + server.on("n1"), logged(caplog)) == (17, stay, [])
+        await uncordon(api, "n0")
+        await cordon(api, "n1")
+        assert (server.cordoned("n0"), server.cordoned("n1")) == (False, True)
+        with pytest.raises(ApiError, match=r"404.*n9"):
+            await cordon(api, "n9")
+
+
+async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> None:
+    """When one cordon is slow, nothing should be evicted before it, and a pod that lands just before it should go too."""
+    nodes = server.nodes(2)
+    server.pod("n0")
+    server.faults.add(match("patch", NODES, name="n1"), faults.Delay(5))
+    server.later(4.9, server.pod, "n1")
+    await drain(api, nodes)
+    assert [time for time, _, _ in server.evicted] == [5, 5]
+
+
+# ---------------------------------------------------------------- done means gone
+
+
+@pytest.mark.parametrize(
+    "fault", [faults.DropEvents(), BROKEN, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
+)
+async def test_watches_that_do_not_work(server: Simulation, api: Any, fault: Any) -> None:
+    """When no watch delivers anything, it should still find a pod that comes late, and end only after the last one."""
+    server.nodes(1)
+    server.pod("n0", stops_after=10)
+    server.later(8, server.pod, "n0", "late")
+    server.faults.add(match("watch"), fault, times=None)
+    await drain(api, "n0", timeout=100)
+    assert (server.on("n0"), len(server.evicted)) == ([], 2)
+
+
+async def test_lists_that_fail(server: Simulation, api: Any) -> None:
+    """When pods cannot be listed, the node should not count as empty, and the requests should back off."""
+    server.faults.add(match("list", PODS), BROKEN, times=None)
+    assert "n0: time is up; 500 InternalError: list pods.v1: etcd is away" in str(await failure(api, server.nodes(1)))
+    assert len(server.lists(PODS)) <= 20
+
+
+@pytest.mark.parametrize("at", [0, 3])
+@pytest.mark.parametrize("bad", [b"7", b'"\xff"', b"Running"], ids=["type", "utf-8", "json"])
+async def test_a_pod_that_cannot_be_read(server: Simulation, api: Any, bad: bytes, at: int) -> None:
+    """When a pod is or becomes unreadable, it should be named once the others are gone, without waiting for the timeout."""
+    server.nodes(1)
+    server.budget("db", 0)
+    db, _ = server.pod("n0", "db"), server.pod("n0", stops_after=5)
+    server.later(at, server.store, server.get(PODS, db), lambda raw: raw.replace(b'"Running"', bad))
+    assert f"1 pod not evicted: default/{db} (cannot be read: " in str(await failure(api, "n0"))
+    assert server.elapsed == 5
+
+
+async def test_a_new_pod_of_the_same_name(server: Simulation, api: Any) -> None:
+    """When a StatefulSet's pod is back on another node under its name, it should be neither waited for nor evicted."""
+    server.nodes(2)
+    name = server.pod("n0", owner="StatefulSet")
+    server.pod("n0", stops_after=3)
+    server.later(1, server.create, PODS, {"metadata": {"name": name}, "spec": {"nodeName": "n1"}})
+    await drain(api, "n0", timeout=100)
+    assert (server.on("n1"), len(server.evicted)) == ([name], 2)
+
+
+async def test_a_selector(server: Simulation, api: Any) -> None:
+    """When pods are selected, others should not matter, and one that loses its label while it stops be waited for."""
+    server.nodes(1)
+    db, bare = server.pod("n0", "db", stops_after=9), server.pod("n0", owner="")
+
+    def unlabel() -> None:
+        pod = server.get(PODS, db)
+        pod["metadata"]["labels"] = {}
+        server.store(pod)
+
+    server.later(1, unlabel)
+    await drain(api, "n0", pod_selector="app in (db)")
+    assert server.on("n0") == [bare]
+
+
+async def test_a_node_that_is_uncordoned_meanwhile(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When another program uncordons the node, it should be cordoned again, and what has landed be evicted."""
+    server.nodes(1)
+    server.pod("n0", stops_after=9)
+    server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    server.later(3, server.pod, "n0")
+    await drain(api, "n0")
+    assert (server.cordoned("n0"), server.on("n0")) == (True, [])
+    assert logged(caplog) == ["n0: was uncordoned during its drain; cordoning it again"]
+
+
+async def test_a_node_that_is_replaced(server: Simulation, api: Any) -> None:
+    """When a new machine takes the node's name, it should not be cordoned."""
+    server.pod(*server.nodes(1), stops_after=None)
+    server.later(3, lambda: (server.delete(NODES, "n0"), server.nodes(1)))
+    assert "was replaced" in str(await failure(api, "n0"))
+    assert not server.cordoned("n0")
+
+
+# ---------------------------------------------------------------- errors
+
+
+async def test_time_is_up(server: Simulation, api: Any) -> None:
+    """When time is up, the error should name every pod in the way and carry the result so far."""
+    nodes = server.nodes(2)
+    server.budget("db", 0)
+    blocked, stuck = [server.pod("n0", "db") for _ in range(7)], server.pod("n0", stops_after=None)
+    error = await failure(api, nodes, timeout=45)
+    assert server.elapsed == pytest.approx(45)
+    assert str(error).startswith("1 of 2 nodes not drained\nn0: time is up; 7 pods not evicted")
+    assert all(f"{pod} (disruption budget db allows no disruption)" in str(error) for pod in blocked)
+    assert f"{stuck} (terminating)" in str(error)
+    assert "and 2 more" in error.result.nodes["n0"].message
+    assert (error.result.nodes["n1"].done, server.cordoned("n0")) == (True, True)
+    assert pickle.loads(pickle.dumps(error)).result == error.result
+
+
+@pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
+async def test_a_request_that_hangs(server: Simulation, api: Any, verb: str) -> None:
+    """When a request gets no answer, it should end at the timeout."""
+    server.pod(*server.nodes(1))
+    server.faults.add(match(verb), faults.NoAnswer(), times=None)
+    assert "time is up" in str(await failure(api, "n0", timeout=12))
+    assert server.elapsed == pytest.approx(12)
+
+
+TROUBLES: dict[str, Callable[[Simulation], object]] = {
+    "without a controller: force=True evicts it": lambda server: server.pod("n0", owner=""),
+    "delete_emptydir_data=True evicts it": lambda server: server.pod("n0", volumes=[{"emptyDir": {}}]),
+    "n0: the node does not exist": lambda server: server.delete(NODES, "n0"),
+    "n0: not cordoned: 403": lambda server: server.faults.add(match("patch", name="n0"), FORBIDDEN, times=None),
+    "n0: not cordoned: 500": lambda server: server.faults.add(match("patch", name="n0"), BROKEN, times=None),
+    "web-0 (forbidden: no)": lambda server: server.faults.add(match("create", name="web-0"), FORBIDDEN, times=None),
+    "comes back after each eviction": lambda server: server.pod("n0", "pinned", comes_back=True),
+    "more than one disruption budget": lambda server: [
+        server.pod("n0", "db"),
+        *(server.create(BUDGETS, budget(name, {"app": "db"}, allowed=1)) for name in "ab"),
+    ],
+}
+
+
+@pytest.mark.parametrize("text", TROUBLES)
+async def test_trouble_that_needs_a_person(server: Simulation, api: Any, text: str) -> None:
+    """When only a person can help one node, it should not wait for the timeout, and drain the node that shares its budget."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    for node in ("n0", "n1", "n1"):
+        server.pod(node)
+    TROUBLES[text](server)
+    error = await failure(api, nodes, timeout=3600)
+    assert text in str(error)
+    assert (error.result.nodes["n1"].done, server.on("n1")) == (True, [])
+    assert server.elapsed < (40 if "500" in text else 8)
+
+
+@pytest.mark.parametrize(("resource", "verb"), [(NODES, "get"), (NODES, "patch"), (PODS, "list"), (PODS, "create")])
+async def test_a_missing_right(server: Simulation, api: Any, resource: Resource, verb: str) -> None:
+    """When a right is missing, it should be named within seconds; two refusals of a starting server should end nothing."""
+    server.pod(*server.nodes(1))
+    server.forbid(resource, verb)
+    assert f"cannot {verb} resource" in str(await failure(api, "n0"))
+    assert server.elapsed <= 3
+    server.allow(resource)
+    server.faults.add(match(verb, resource), FORBIDDEN, times=2)
+    assert (await drain(api, "n0")).done
+
+
+async def test_no_server(server: Simulation, api: Any) -> None:
+    """When the server is away from the start, it should wait for it if there is a timeout, and else give up."""
+    server.nodes(1)
+    server.faults.add(match(), BROKEN, times=None)
+    assert "not cordoned" in str(await failure(api, "n0", timeout=None))
+    server.later(100, server.faults.clear)
+    assert (await drain(api, "n0", timeout=600)).done
+
+
+@pytest.mark.parametrize(("given", "sent"), [(None, None), (7, 7), (0, 1)])
+async def test_the_flags_of_kubectl(server: Simulation, api: Any, given: int | None, sent: int | None) -> None:
+    """When a pod would be lost, none should be evicted until the flags allow it, and none ever without a grace period."""
+    server.pod(*server.nodes(1))
+    server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
+    await failure(api, "n0", force=True)
+    assert server.evicted == []
+    await drain(api, "n0", force=True, delete_emptydir_data=True, grace_period=given)
+    options = [json.loads(one.body)["deleteOptions"] for one in server.requests if EVICTION(one)]
+    assert [one.get("gracePeriodSeconds") for one in options] == [sent, sent]
+
+
+async def test_bad_arguments(server: Simulation, api: Any) -> None:
+    """When an argument makes no sense, it should be named before anything is sent."""
+    bad: Any
+    for bad in ("", "n0,n1", "node/n0", "n0\n", ["n0", None], None, {"metadata": {"name": "n0"}}):
+        with pytest.raises((TypeError, ValueError), match="name"):
+            await drain(api, bad)
+    options = {"timeout": "10m", "grace_period": -1, "force": "false", "pod_selector": {"a": "b"}, "on_progress": 1}
+    for name, bad in {**options, "throttle": 30, "metrics": CollectorRegistry()}.items():
+        with pytest.raises((TypeError, ValueError), match=name):
+            await drain(api, "n0", **{name: bad})
+    assert (await drain(api, [])).done
+    assert server.requests == []
+
+
+# ---------------------------------------------------------------- budgets
+
+
+@pytest.mark.parametrize(("budgets", "allowed"), [(BUDGETS, 1), (BUDGETS, 3), (BETA_BUDGETS, 1)])
+async def test_nodes_that_share_a_budget(budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture) -> None:
+    """When nodes share a budget, they should be finished one after the other, at its pace and without a refusal."""
+    async with Simulation(budgets) as server, server.api_client() as api:
+        nodes = server.nodes(6)
+        server.budget("web", allowed)
+        for node in nodes * 2:
+            server.pod(node)
+        await drain(api, nodes)
+        assert (server.elapsed, server.refused, logged(caplog)) == ((12 / allowed - 1) * 2 + 0.5, 0, [])
+        assert [node for node, _ in groupby(node for _, node, _ in sorted(server.evicted))] == nodes
+
+
+OPENINGS: dict[str, Callable[[Simulation], object]] = {
+    "headroom": lambda server: server.budget("db", 6),
+    "deleted": lambda server: server.delete(BUDGETS, "db"),
+    "selector": lambda server: server.patch(BUDGETS, "db", {"spec": {"selector": {"matchLabels": {"app": "x"}}}}),
+}
+
+
+@pytest.mark.parametrize("opening", OPENINGS)
+async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> None:
+    """When a budget is closed beside a busy one, waiting should cost one request per interval, and end when it opens."""
+    nodes = server.nodes(3)
+    server.budget("db", 0)
+    server.budget("web", 1)
+    for node in nodes * 2:
+        server.pod(node, "db")
+        server.pod(node)
+    server.later(250, OPENINGS[opening], server)
+    began = asyncio.get_running_loop().time()
+    await drain(api, nodes)
+    assert (server.elapsed, server.refused) == (pytest.approx(250.5), 8)
+    assert sum(20 < one.time - began < 249 for one in server.requests) == 8
+
+
+async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> None:
+    """When a webhook refuses one pod of a budget, it should be asked once per interval, and the others use the headroom."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    held, *_ = [server.pod(node) for node in nodes * 3]
+    server.evictions.deny("migrating", when=lambda pod: pod["metadata"]["name"] == held)
+    server.later(50, server.evictions.allow)
+    await drain(api, nodes)
+    assert [time for time, _, _ in server.evicted] == [1, 3, 5, 7, 9, 60]
+    assert server.refused == 2
+
+
+@pytest.mark.parametrize("verb", ["list", "watch"])
+async def test_no_right_to_read_budgets(
+    server: Simulation, api: Any, verb: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When budgets may not be read, the throttle should set the pace, and one warning say what the right would buy."""
+    server.pod(*server.nodes(1))
+    server.budget("web", 0)
+    server.forbid(BUDGETS, verb)
+    server.later(350, server.budget, "web", 1)
+    registry = CollectorRegistry()
+    throttle = EvictionThrottle(100, clock=asyncio.get_running_loop().time)
+    await drain(api, "n0", metrics=EvictionMetrics(registry, throttle=throttle))
+    assert (server.elapsed, registry.get_sample_value("eviction_attempts_total", {"result": "budget"})) == (400.5, 4)
+    (warning,) = logged(caplog)
+    assert "list and watch poddisruptionbudgets, a drain would use a budget as soon as it opens" in warning
+
+
+# ---------------------------------------------------------------- pods that are not waited for
+
+
+@pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
+async def test_a_pod_that_tolerates_the_cordon(server: Simulation, api: Any, tolerations: Any) -> None:
+    """When a pod comes back because it tolerates the cordon, it should be reported and left, by the next drain too."""
+    server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
+    server.later(1.2, lambda: server.pod("n0", "other", tolerations=[{"operator": "Exists", "effect": "NoExecute"}]))
+    for _ in range(2):
+        result = await drain(api, "n0", timeout=100)
+        assert (result.nodes["n0"].left, server.on("n0")) == (("default/web-1",), ["web-1"])
+
+
+@pytest.mark.parametrize("dies_at", [0, 10, 50])
+async def test_an_unreachable_node(
+    server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a node is or becomes unreachable, its pods should be unconfirmed after their grace period, within their budget."""
+    server.nodes(1)
+    server.budget("web", 1)
+    pods = [server.pod("n0", stops_after=None) for _ in range(2)]
+    server.report("n0", "False")
+    server.later(dies_at, server.report, "n0", "Unknown")
+    result = await drain(api, "n0", timeout=100)
+    assert result.nodes["n0"].unconfirmed == tuple(f"default/{pod}" for pod in pods)
+    assert (server.elapsed, server.on("n0")) == (max(dies_at, 2 + GRACE), pods)
+    assert ["unconfirmed" in line for line in logged(caplog)] == [True]
+    await drain(api, "n0", timeout=2)  # the grace period does not begin again
+
+
+# ---------------------------------------------------------------- reports and cost
+
+
+async def test_a_dry_run(server: Simulation, api: Any) -> None:
+    """When it is a dry run, it should change nothing, end at once, and tell what would go and what is in the way."""
+    server.pod(*server.nodes(1))
+    server.pod("n0", "db")
+    server.pod("n0", "bare", owner="")
+    server.budget("db", 0)
+    version = server.resource_version
+    result = await drain(api, ["n0", "n9"], dry_run=True)
+    assert (server.resource_version, server.elapsed, result.done) == (version, 0, False)
+    assert str(result) == (
+        "n0: 1 pod would be evicted: default/web-0; 2 pods not evicted: default/bare-2 (without a controller: force=True"
+        " evicts it), default/db-1 (disruption budget db allows no disruption)\nn9: the node does not exist"
+    )
+
+
+@pytest.mark.parametrize("callback", [True, False])
+async def test_progress(server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture) -> None:
+    """When a drain waits, `on_progress` should hear of changes only; without it the log should repeat itself every minute."""
+    caplog.set_level(logging.INFO, "eviction")
+    server.pod(*server.nodes(1))
+    server.budget("web", 0)
+    server.later(200, server.budget, "web", 1)
+    heard: list[str] = []
+
+    async def on_progress(progress: NodeProgress) -> None:
+        heard.append(progress.message)
+
+    await drain(api, "n0", on_progress=on_progress if callback else None)
+    blocked = ["n0: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption)"]
+    end = ["n0: 1 pod not gone yet: default/web-0 (terminating)", "n0: drained"]
+    assert (heard, logged(caplog, logging.INFO)) == ((blocked + end, []) if callback else ([], blocked * 4 + end))
+
+
+async def test_a_few_nodes(server: Simulation, api: Any) -> None:
+    """When a few nodes are drained, only their pods should be read."""
+    await drain(api, server.nodes(3)[:2])
+    asked = {one.query.get("fieldSelector") for one in server.lists(PODS) + server.watches(PODS)}
+    assert asked == {"spec.nodeName=n0", "spec.nodeName=n1"}
+
+
+async def test_many_nodes(server: Simulation, api: Any) -> None:
+    """When many nodes are drained, it should take a few watches and two dozen connections."""
+    nodes, connections = server.nodes(100), []
+    for node in nodes[::3]:
+        server.pod(node)
+    await drain(api, nodes, on_progress=lambda _: connections.append(server.open_connections))
+    assert len(server.watches()) <= 6
+    assert max(connections) <= 25
+
+
+@pytest.mark.parametrize("after", [0.5, 2.5, 4.5, 8.5, 12])
+async def test_cancelled(server: Simulation, api: Any, after: float) -> None:
+    """When it is cancelled at any stage, it should send nothing more and leave no task."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    for node in nodes * 3:
+        server.pod(node)
+    server.faults.add(match(), faults.Delay(1), times=None)
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(drain(api, nodes), after + 0.01)
+    running = {getattr(task.get_coro(), "__qualname__", "") for task in asyncio.all_tasks()}
+    assert {name for name in running if not name.startswith("RequestHandler")} == {"test_cancelled"}
+    sent = len(server.requests)
+    await asyncio.sleep(700)
+    assert (len(server.requests), server.open_watches()) == (sent, 0)
+
+
+async def test_a_callback_that_raises(server: Simulation, api: Any) -> None:
+    """When `on_progress` raises, the drain should end with that exception."""
+    with pytest.raises(ZeroDivisionError):
+        await drain(api, server.nodes(2), on_progress=lambda _: 1 / 0)

@@ -1,0 +1,168 @@
+"""The steps of a `Drainer` on the virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from eviction import Deadline, Drainer, EvictionThrottle, Requeue
+from informer import InformerFactory, KubeObject
+from informer.controller import Context, Manager
+from informer.testing import virtual
+from informer.testing.eviction import BUDGETS
+
+from .simulation import NODES, PODS, Simulation
+
+
+@pytest.fixture
+def woken() -> list[str]:
+    return []
+
+
+@pytest.fixture
+async def throttle() -> EvictionThrottle:
+    return EvictionThrottle(3600, clock=asyncio.get_running_loop().time)
+
+
+@pytest.fixture
+async def drainer(api: Any, woken: list[str], throttle: EvictionThrottle) -> AsyncIterator[Drainer]:
+    factory = InformerFactory(api)
+    await factory.start()
+    yield Drainer(factory, wake=woken.append, throttle=throttle)
+    await factory.stop()
+
+
+async def test_a_cache_that_is_older_than_the_cordon(server: Simulation, drainer: Drainer) -> None:
+    """When the informer has not heard of a pod, it should be evicted all the same."""
+    server.nodes(2)
+    assert (await drainer.step("n1")).done
+    with server.drop_events():
+        server.pod("n0")
+    progress = await drainer.step("n0")
+    assert (progress.done, progress.evicted) == (False, ("default/web-0",))
+
+
+async def test_steps_of_a_blocked_node(server: Simulation, drainer: Drainer, woken: list[str]) -> None:
+    """When a blocked node gets many steps, they should not wait, send nothing and say the same, until the budget wakes it."""
+    server.pod(*server.nodes(1))
+    server.budget("web", 0)
+    first, sent = await drainer.step("n0"), len(server.requests)
+    for _ in range(10):
+        await asyncio.sleep(2)
+        assert await drainer.step("n0") == first
+    assert (server.elapsed, len(server.requests), woken) == (20, sent, [])
+    server.budget("web", 1)
+    await asyncio.sleep(0.1)
+    assert set(woken) == {"n0"}
+    await asyncio.gather(*(drainer.step("n0") for _ in range(5)))
+    assert sum(one.subresource == "eviction" for one in server.requests) == 1
+
+
+async def test_after_the_deadline(server: Simulation, drainer: Drainer) -> None:
+    """When the deadline has passed, a step should change nothing and ask for no more, and a drained node stay done."""
+    for node in server.nodes(3)[:2]:
+        server.pod(node)
+    deadline = Deadline.since(virtual.now(), 3, now=virtual.now(), clock=asyncio.get_running_loop().time)
+    assert (await drainer.step("n0", deadline=deadline)).requeue == Requeue.after(3)
+    await asyncio.sleep(3)
+    version = server.resource_version
+    assert (await drainer.step("n0", deadline=deadline)).done
+    for node in ("n1", "n2"):
+        progress = await drainer.step(node, deadline=deadline)
+        assert (progress.failed, progress.problem, progress.requeue) == (True, "time is up", Requeue.DONE)
+    assert server.resource_version == version
+
+
+@pytest.mark.parametrize("end", ["done", "deleted", "uncordoned", "forgotten", "abandoned"])
+async def test_what_is_remembered(server: Simulation, drainer: Drainer, throttle: EvictionThrottle, end: str) -> None:
+    """When the drain of a node is over in any way, nothing of it should be kept."""
+    pod = server.pod(*server.nodes(1))
+    server.budget("web", 0)
+    await drainer.step("n0")
+    assert throttle.snapshot()
+    match end:
+        case "done":
+            server.remove(pod)
+            await asyncio.sleep(1)
+            assert (await drainer.step("n0")).done
+        case "deleted":
+            server.delete(NODES, "n0")
+        case "uncordoned":
+            server.patch(NODES, "n0", {"spec": None})
+        case "forgotten":
+            drainer.forget("n0")
+    await asyncio.sleep(601 if end == "abandoned" else 6)
+    assert (throttle.snapshot(), drainer._drains, drainer._queue._claims, drainer._budgets._places) == ([], {}, {}, {})
+
+
+async def test_a_node_that_gets_no_more_steps(server: Simulation, drainer: Drainer, woken: list[str]) -> None:
+    """When the operator drops the first node of a budget without saying so, the second should get the headroom."""
+    server.budget("web", 0)
+    for node in server.nodes(2):
+        server.pod(node)
+        await drainer.step(node)
+    server.budget("web", 1)
+    await asyncio.sleep(3.1)
+    assert "n1" in woken
+    assert (await drainer.step("n1")).evicted == ("default/web-1",)
+
+
+async def test_a_failed_node_goes_on(server: Simulation, drainer: Drainer, woken: list[str]) -> None:
+    """When a person deletes the pod that needed `force`, the node should be woken and go on."""
+    bare, _ = server.pod(*server.nodes(1), owner=""), server.pod("n0")
+    assert (await drainer.step("n0")).failed
+    server.remove(bare)
+    await asyncio.sleep(0.1)
+    assert woken == ["n0"]
+    assert (await drainer.step("n0")).evicted == ("default/web-1",)
+
+
+@pytest.mark.parametrize(("may_read_budgets", "seconds"), [(True, 7), (False, 91)])
+async def test_in_a_manager(
+    server: Simulation, api: Any, may_read_budgets: bool, seconds: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an operator has informers of the same kinds and writes the message to the node, all should work side by side."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    for node in nodes * 2:
+        server.pod(node)
+
+    async def reconcile(node: KubeObject, context: Context) -> Requeue:
+        progress = await drainer.step(node.name)
+        await context.patch({"metadata": {"annotations": {"drain": progress.message}}})
+        return progress.requeue
+
+    async with Manager("drains", leader_election=False, api=api, port=None, handle_signals=False) as manager:
+        manager.factory.informer(PODS, metadata_only=True)
+        if may_read_budgets:
+            manager.factory.informer(BUDGETS)
+        else:
+            server.forbid(BUDGETS)
+        drainer = Drainer(manager.factory, wake=manager.controller(manager.factory.informer(NODES), reconcile).add)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(seconds)
+        assert [one["metadata"]["annotations"]["drain"] for one in server.objects(NODES)] == [
+            "n0: drained",
+            "n1: drained",
+        ]
+        assert all(informer.health.synced for informer in manager.factory.informers)
+        sent = len(server.requests)
+        await asyncio.sleep(100)
+        assert (len(server.requests), len(caplog.records)) == (sent, 0 if may_read_budgets else 1)
+    await running
+
+
+async def test_mistakes(api: Any, drainer: Drainer) -> None:
+    """When an argument is of the wrong kind, the error should say what is needed."""
+    wrong: Any = 600
+    with pytest.raises(TypeError, match="needs an InformerFactory"):
+        Drainer(api, wake=print)
+    with pytest.raises(TypeError, match="plain function"):
+        Drainer(InformerFactory(api), wake=asyncio.Queue[str]().put)
+    with pytest.raises(TypeError, match=r"Deadline\.since"):
+        await drainer.step("n0", deadline=wrong)
+    with pytest.raises(ValueError, match="not among the `nodes`"):
+        await Drainer(InformerFactory(api), wake=print, nodes=["n1"]).step("n0")
