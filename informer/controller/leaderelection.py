@@ -24,8 +24,8 @@ import secrets
 import socket
 import threading
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -117,6 +117,7 @@ class LeaderElector:
         self._renew_deadline = renew_deadline
         self._retry_period = retry_period
         self._on_fatal = on_fatal
+        self._on_reconnect: Callable[[], object] = lambda: None
 
     def __repr__(self) -> str:
         return f"LeaderElector({self._namespace}/{self._name}, identity={self.identity!r})"
@@ -129,15 +130,41 @@ class LeaderElector:
             NotLeaderError: The lease was lost and the body cancelled. The process should end then: what the body has started in
                 threads may still be at work.
         """
-        lease = Lease(
-            self._api, self._namespace, self._name, self.identity, self._lease_duration, self._renew_deadline / 2
-        )
+        lease = self._lease()
         try:
             renewed_at = await self._acquire(lease)
             async with self._hold(lease, renewed_at) as leadership:
                 yield leadership
         finally:
             await lease.close()
+
+    async def _stand_by(self, *, until: Callable[[], Awaitable[object]], on_reconnect: Callable[[], object]) -> None:
+        """Read the lease each `retry_period` without taking it, until a manager is ready to lead.
+
+        From now on, also in `lead`, the first answer after a failed request calls `on_reconnect`.
+        """
+        self._on_reconnect = on_reconnect
+        lease = self._lease()
+
+        async def poll() -> None:
+            while not polling.cancelling():  # a client whose own timeout fires may hide the cancellation
+                await asyncio.sleep(self._retry_period)
+                with suppress(ApiError):
+                    await lease.read_if_available()
+
+        try:
+            async with asyncio.TaskGroup() as group:
+                polling = group.create_task(poll(), name=f"read the lease {lease}")
+                await until()
+                polling.cancel()
+        finally:
+            await lease.close()
+
+    def _lease(self) -> Lease:
+        timeout = self._renew_deadline / 2
+        return Lease(
+            self._api, self._namespace, self._name, self.identity, self._lease_duration, timeout, self._on_reconnect
+        )
 
     async def _acquire(self, lease: Lease) -> float:
         """Wait for the lease; returns when the request was sent that got it."""

@@ -6,7 +6,7 @@ import asyncio
 import json
 import logging
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
@@ -27,10 +27,17 @@ _log = logging.getLogger("informer.leaderelection")
 
 
 class Lease:
-    """The Lease as this process has read and written it."""
+    """The Lease as this process has read and written it. `on_reconnect` is called at the first answer after a failed request."""
 
     def __init__(
-        self, api: CallsApi, namespace: str, name: str, identity: str, duration: int, request_timeout: float
+        self,
+        api: CallsApi,
+        namespace: str,
+        name: str,
+        identity: str,
+        duration: int,
+        request_timeout: float,
+        on_reconnect: Callable[[], object],
     ) -> None:
         self._api = api
         self._idle_api: Any = None
@@ -38,6 +45,8 @@ class Lease:
         self._namespace, self._name = namespace, name
         self._identity, self._duration = identity, duration
         self._request_timeout = request_timeout
+        self._on_reconnect = on_reconnect
+        self._failing = False
         self._current: Mapping[str, Any] | None = None
         """The whole object as the server has it, empty if there is none; None if that is not known."""
         self._written: deque[Record] = deque(maxlen=100)
@@ -61,14 +70,9 @@ class Lease:
         """
         clock = asyncio.get_running_loop().time
         if self._current is None:
-            current = await self._read()
-            record = current.get("spec") or {}
-            if record.get("holderIdentity") and record not in self._written:
-                if record != self._seen[0]:
-                    self._seen = (record, clock())  # not earlier: the answer may have been slow
-                if clock() < self._seen[1] + (record.get("leaseDurationSeconds") or 0):
-                    return None
-            self._current = current
+            self._current = await self.read_if_available()
+            if self._current is None:
+                return None
         before = self._current.get("spec") or {}
         now = _now()
         ours = before in self._written
@@ -84,6 +88,21 @@ class Lease:
         sent_at = clock()
         await self._write(record)
         return sent_at
+
+    async def read_if_available(self) -> Mapping[str, Any] | None:
+        """Read it; returns None while another process holds it. That one's time counts from when its record is first read.
+
+        Raises:
+            ApiError: It could not be read.
+        """
+        current = await self._read()
+        now = asyncio.get_running_loop().time()  # not earlier: the answer may have been slow
+        record = current.get("spec") or {}
+        if not record.get("holderIdentity") or record in self._written:
+            return current
+        if record != self._seen[0]:
+            self._seen = (record, now)
+        return current if now >= self._seen[1] + (record.get("leaseDurationSeconds") or 0) else None
 
     def abandon(self) -> None:
         """Leave it as it is, until it runs out."""
@@ -157,8 +176,13 @@ class Lease:
             answered = True
         except ApiError as error:
             answered = error.status in {404, 409}
+            if not answered:
+                self._failing = True
             raise
         finally:
+            if answered and self._failing:
+                self._failing = False
+                self._on_reconnect()
             if answered and self._idle_api is None:
                 self._idle_api = api
             else:  # certificates expire: the next request takes the caller's settings of that time

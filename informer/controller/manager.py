@@ -23,6 +23,8 @@ from informer.controller.controller import Controller, Reconcile
 from informer.controller.events import EventRecorder, report_unreadable
 from informer.controller.gate import Gate
 from informer.controller.leaderelection import LeaderElector, Leadership
+from informer.controller.names import require_field_manager, require_lease_name
+from informer.controller.signals import on_signals
 from informer.controller.workqueue import Backoff
 from informer.controller.writer import KindLookup, Writer
 from informer.factory import InformerFactory
@@ -40,16 +42,6 @@ _RELIST_SECONDS = 30.0
 _CANCELLED_SECONDS = 5.0
 """How long runs that were cancelled may take to end before the process is ended."""
 _EVENT_SECONDS = 2.0
-
-
-_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-_signalled_managers: list[Manager] = []
-"""Those that a signal ends. The process has one handler for each signal, however many managers it runs."""
-
-
-def _tell_managers(number: signal.Signals) -> None:
-    for manager in [*_signalled_managers]:
-        manager._on_signal(number)  # noqa: SLF001 - of this module
 
 
 class _NoElection:
@@ -90,6 +82,9 @@ class Manager:
         on_fatal: Called with the reason, perhaps from another thread, in place of ending the process when that is the only way
             out: a run goes on although it was cancelled, a leader has lost its lease and cannot stop, or a manager that was begun
             with `start()` has ended by itself.
+
+    Raises:
+        ValueError: The API server would refuse the name; the message suggests another.
     """
 
     factory: InformerFactory
@@ -108,6 +103,9 @@ class Manager:
     ) -> None:
         if not name:
             raise ValueError("a manager needs the name of the operator")
+        require_field_manager(name)
+        if leader_election is True:
+            require_lease_name(name)
         self.name = name
         self._election = leader_election
         self._api: Any = None if api is None else find_api_client(api)
@@ -157,11 +155,7 @@ class Manager:
 
             self._options = evolve(self._options, registry=REGISTRY)
         if self._handle_signals:
-            loop = asyncio.get_running_loop()
-            for number in _SIGNALS:
-                loop.add_signal_handler(number, _tell_managers, number)
-            _signalled_managers.append(self)
-            self._stack.callback(self._stop_handling_signals, loop)
+            self._stack.enter_context(on_signals(self._on_signal))
         count_leader(self._options.registry, self.name, 0)
         if self._api is None:
             self._api = await self._stack.enter_async_context(connect())
@@ -244,12 +238,6 @@ class Manager:
                 self._host.result()
         elif self._running:
             await self._ended.wait()
-
-    def _stop_handling_signals(self, loop: asyncio.AbstractEventLoop) -> None:
-        _signalled_managers.remove(self)
-        if not _signalled_managers:
-            for number in _SIGNALS:
-                loop.remove_signal_handler(number)
 
     def _on_signal(self, number: signal.Signals) -> None:
         if self._signalled:
@@ -368,12 +356,21 @@ class Manager:
         if elector is True:
             options: dict[str, Any] = {} if self._on_fatal is None else {"on_fatal": self._on_fatal}
             elector = LeaderElector(self._api, self.name, **options)
-        await self._gate.wait()  # a replica that can run nothing must not take the lease
+        # A replica that can run nothing must not take the lease.
+        await elector._stand_by(until=self._gate.wait, on_reconnect=self._end_backoffs)  # noqa: SLF001 - not for users
         async with elector.lead() as leadership:
+            self._end_backoffs()
             async with asyncio.TaskGroup() as tasks:  # a standby may be behind, and its predecessor has just written
                 for informer in self.factory.informers:
                     tasks.create_task(self._relist(informer), name=f"newest {informer.name}")
             await self._work(leadership)
+
+    def _end_backoffs(self) -> None:
+        """The elector asks every 2 s and a failing informer once a minute, so the elector knows first that the server is back."""
+        for informer in self.factory.informers:
+            for scope in informer.scopes.values():
+                if scope.reflector is not None:
+                    scope.reflector.retry_now()
 
     async def _relist(self, informer: SharedInformer[Any]) -> None:
         """Ask for the newest state, but not for ever: a leader that cannot list must not keep all controllers from working."""

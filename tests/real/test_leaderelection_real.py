@@ -10,12 +10,15 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Literal
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import pytest
 import yaml
 from attrs import Factory, define
+from kubernetes_asyncio.client import ApiException
 
+from tests.controller.operating import LEASES
+from tests.controller.test_names import NO_FIELD_MANAGER, NO_LEASE, VALID
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 
 pytestmark = pytest.mark.real
@@ -174,3 +177,22 @@ async def test_a_new_leader(election: Election) -> None:
     leaders = election.leaders()
     assert len(leaders) >= 4
     assert len(leaders) == len(set(leaders)), "one led again"
+
+
+@pytest.mark.one_client
+async def test_names(core: Cluster) -> None:
+    """When `Manager` accepts or refuses a name for a Lease or a field manager, the server should do the same."""
+    path = LEASES.path(await core.namespace())
+
+    async def create(name: str, manager: str) -> None:
+        await core.request("POST", f"{path}?dryRun=All&fieldManager={quote(manager)}", {"metadata": {"name": name}})
+
+    for name in VALID:
+        await create(name, name)
+    for name in NO_LEASE:
+        await create("a" * 253, name)
+        with pytest.raises(ApiException, match="metadata.name"):
+            await create(name, "a")
+    for name in NO_FIELD_MANAGER:
+        with pytest.raises(ApiException, match="fieldManager"):
+            await create("a", name)

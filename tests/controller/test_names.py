@@ -1,0 +1,34 @@
+"""Names of operators that the API server would refuse; `tests/real/test_leaderelection_real.py` asks it about the same ones."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer.controller import LeaderElector, Manager
+from informer.testing import FakeApiServer
+
+VALID = ["a", "1", "websites.example.test", "a--b", "a" * 128]
+NO_LEASE = ["website_operator", "Websites", "my operator", "a/b", "a..b", "a.-b", "-a", "a.", "网站", "é" * 64]
+NO_FIELD_MANAGER = ["a" * 129, "é" * 65, "websites\n", "a\tb", "a\u00a0b"]
+
+
+@pytest.mark.parametrize(
+    ("name", "elects"),
+    [*((name, True) for name in NO_LEASE + NO_FIELD_MANAGER), *((name, False) for name in NO_FIELD_MANAGER)],
+)
+def test_refused(name: str, elects: bool) -> None:
+    """When the server would refuse a name, `Manager()` should refuse it and suggest one that works."""
+    with pytest.raises(ValueError, match="; try '") as caught:
+        Manager(name, leader_election=elects)
+    assert repr(name) in str(caught.value)
+    Manager(str(caught.value).split("'")[-2], leader_election=True)
+
+
+async def test_accepted(server: FakeApiServer) -> None:
+    """When a name is valid for all that it is used for, it should be accepted."""
+    for name in VALID:
+        Manager(name, leader_election=True)
+    async with server.api_client() as api:
+        for name in NO_LEASE:
+            Manager(name, leader_election=False)
+            Manager(name, leader_election=LeaderElector(api, "a" * 253))
