@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from informer.client import redirects
+from informer.client.server_warnings import log_warnings
 
 AUTH = ("BearerToken",)
 # What aiohttp raises, depending on how far it got, when its session is closed before a request has a connection. Replacing the
@@ -78,6 +79,7 @@ async def send(
     headers: Mapping[str, str],
     timeout: Any,  # noqa: ASYNC109 - handed to the client, which then closes the connection as well
     body: Any = None,
+    sensitive: bool = False,
 ) -> Any:
     """The aiohttp response whatever its status, unread; it is the caller's to release or close. Only a redirect is none.
 
@@ -89,6 +91,7 @@ async def send(
         headers: beside those of the client.
         timeout: an `aiohttp.ClientTimeout`, or seconds for the whole request.
         body: what is sent as JSON.
+        sensitive: warnings that might quote the body are not shown.
 
     Raises:
         RedirectedError: the answer is a redirect, which is not followed.
@@ -117,6 +120,7 @@ async def send(
             raise ConnectionResetError("the ApiClient is closed") from error
         raise
     redirects.require_direct(response)
+    log_warnings(api, method, path, getattr(response, "headers", None) or {}, sensitive=sensitive)
     return response
 
 

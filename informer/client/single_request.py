@@ -57,7 +57,9 @@ async def request(
     """
     what = f"{method} {path}"
     with transport.errors_as_api_error(what, timeout):
-        reply = await exchange(api, method, path, timeout=timeout, body=body, content_type=content_type, query=query)
+        reply = await exchange(
+            api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
+        )
     return reply.checked(what, sensitive=sensitive)
 
 
@@ -70,6 +72,7 @@ async def exchange(
     body: Mapping[str, Any] | bytes | None = None,
     content_type: str = "application/json",
     query: Mapping[str, str] | None = None,
+    sensitive: bool = False,
 ) -> Reply:
     """As `request`, for a caller that reads refusals itself: any status is returned, and the client's errors pass unchanged."""
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
@@ -77,7 +80,7 @@ async def exchange(
     async def send() -> Reply:
         async with asyncio.timeout(timeout):
             response = await api_client.send(
-                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body
+                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
             )
             return Reply(response.status, response.headers, await _read(response))
 

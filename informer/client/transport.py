@@ -394,8 +394,11 @@ def _keep_alive(response: Any) -> None:
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-# What Go's JSON decoders quote of the bytes they cannot read.
-_QUOTED = re.compile(r"error found in #\d+ byte of .*|parsing \d+ .*|invalid character .*", re.DOTALL)
+# What Go's JSON decoders quote of the bytes they cannot read, and the server of a patched object or an applied value.
+_QUOTED = re.compile(
+    r"error found in #\d+ byte of .*|parsing \d+ .*|invalid character .*|(?<=patch: )Invalid value: .*|&(?:value\.|\{).*",
+    re.DOTALL,
+)
 # Credentials that a proxy or an exception may repeat: in a URL, or as the value of a header.
 _CREDENTIALS = re.compile(
     r"(?<=://)[^/@\s]+(?=@)|(?<=\bbearer )\s*[^\s\"',;<>]+|(?<=\bbasic )\s*[A-Za-z0-9+/=]{8,}", re.IGNORECASE
