@@ -31,7 +31,7 @@ from informer.resource import Resource
 _APPLY = "application/apply-patch+yaml; charset=utf-8"
 _ONLY_CREATE = "1"
 """A version that no object has. The server ignores the version when an apply creates."""
-_EXACT_ATTEMPTS = 3
+_EXACT_ATTEMPTS = 5
 """After so many conflicts the object is too busy for its version to be matched. Its owners are read instead."""
 _BLOCKING_REFUSALS = ("cannot set blockOwnerDeletion", "cannot set an ownerRef")
 _BLOCKING_RETRY_SECONDS = 600.0
@@ -72,6 +72,7 @@ class Apply:
         name = run.writer.name
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
         self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
+        self._owners_seen: set[str] = set()
         self.digest = hash((encode(self._body), self._adds_owner))
 
     async def apply(self) -> KubeObject:
@@ -86,7 +87,9 @@ class Apply:
         withdraws = self._shared and is_empty
         remembered = last.uncached if last and guarded else None
         if known:
-            must_read = guarded and not (ownership.controller_of(references_of(known)) or managed_fields.entries(known))
+            # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
+            only_controller = [one.controller for one in known.metadata.owner_references] == [True]
+            must_read = guarded and not only_controller and not managed_fields.entries(known)
         else:
             must_read, known = withdraws or self._is_own_object, remembered
         if must_read or (guarded and self._preconditions):
@@ -173,7 +176,9 @@ class Apply:
         others = {one["uid"] for one in present} - {one["uid"] for one in wanted}
         # An owner that this apply removes may be the only one that keeps the object alive.
         removes = known and any(uid in str(managed_fields.applied(known).get(self._manager)) for uid in others)
-        had = {*last.owners} if last and known and last.uid == known.uid else set()
+        self._owners_seen |= {one["uid"] for one in present}
+        if last and known and last.uid == known.uid:
+            self._owners_seen |= {*last.owners}
         return await safe_references(
             self._run,
             self._resource,
@@ -181,7 +186,7 @@ class Apply:
             wanted,
             exists=known is not None,
             present=present if exact and not removes else (),
-            set_before=had - {one["uid"] for one in present},
+            set_before=self._owners_seen - {one["uid"] for one in present} if known else (),
         )
 
     # ------------------------------------------------------------------ requests

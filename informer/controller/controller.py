@@ -412,6 +412,7 @@ class Controller:
             return None
         if self._finalize is not None and self._finalizer not in finalizers:
             obj = await context.set_finalizer(self._finalizer, present=True)
+            self._rate_limit.start(obj.key)  # the function begins only now
         return await _result(self._reconcile(obj, context), self._reconcile)
 
     def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:

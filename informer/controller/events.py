@@ -17,6 +17,7 @@ from attrs import define
 
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
+from informer.controller.failures import is_namespace_terminating
 from informer.errors import ApiError
 from informer.objects import KubeObject
 from informer.problems import QuarantinedObject, excerpt
@@ -188,7 +189,7 @@ class EventRecorder:
 
     def _log_failure(self, error: Exception) -> None:
         now = asyncio.get_running_loop().time()
-        if now - self._logged_at >= _LOG_EVERY:
+        if now - self._logged_at >= _LOG_EVERY and not is_namespace_terminating(error):
             self._logged_at = now
             text = str(error) if isinstance(error, ApiError) else type(error).__name__
             _log.warning("an Event could not be written and is dropped; others may be, too: %s", text)

@@ -143,6 +143,7 @@ class RateLimit:
         while self._next and next(iter(self._next.values())) <= now:
             self._next.popitem(last=False)
         self._next[key] = now + 1.01 / RUNS_PER_SECOND  # with 1, a run at each end of a second would make 21
+        self._next.move_to_end(key)
 
     def wait_seconds(self, key: str) -> float:
         """Return how long the next run must wait."""

@@ -131,6 +131,8 @@ async def _look_up(
     for nearby in (run.object, run.find(owners, make_key(run.object.namespace, name))):
         if nearby and nearby.uid == uid:
             require_namespace_of_owner(resource, key, nearby.key)
+    if owners.namespaced and any(one.uid == uid for one in run.object.metadata.owner_references):
+        require_namespace_of_owner(resource, key, make_key(run.object.namespace, name))
     owner_key = make_key(namespace if owners.namespaced else "", name)
     owner = run.writer.find(owners, owner_key) and run.find(owners, owner_key)
     if require_latest or owner is None or owner.uid != uid:

@@ -19,6 +19,8 @@ from informer.objects import KubeObject
 
 _PAUSE_SECONDS = 0.002
 """Each conflict in a row adds this to the pause before the next attempt."""
+_EXACT_ATTEMPTS = 30
+"""After so many conflicts a patch relies on the read just before it. Four writers in tight loops kept one out for 9 s."""
 
 
 class Patcher:
@@ -27,20 +29,23 @@ class Patcher:
     def __init__(self, run: RunWriter) -> None:
         self._run = run
         self._object = run.object
+        self._owners_seen = {one.uid for one in run.object.metadata.owner_references}
         self._lock = asyncio.Lock()  # concurrent patches of one run would conflict with each other
 
     async def patch_status(self, status: Mapping[str, Any], conditions: Sequence[Condition], *, replace: bool) -> None:
-        """Patch the status. It always carries the version: the server ignores a uid there."""
+        """Patch the status. It carries the version, because the server ignores a uid there."""
         generation = self._run.object.metadata.generation  # nothing was done yet for a newer one
         digest = hash((encode(status), generation, *conditions))
 
-        async def attempt() -> KubeObject:
+        async def attempt(exact: bool) -> KubeObject:
             before = self._object.to_dict().get("status")
             before = before if isinstance(before, dict) else {}
             patch = {name: replacing(before.get(name), value) if replace else value for name, value in status.items()}
             if conditions:
                 patch["conditions"] = merge_conditions(before.get("conditions") or [], conditions, generation)
-            return await self._send({"status": patch}, digest, subresource="/status", exact=True)
+            return await self._send(
+                {"status": patch}, digest, subresource="/status", exact=exact or replace or bool(conditions)
+            )
 
         async with self._lock:
             if is_partial(self._object):
@@ -58,17 +63,17 @@ class Patcher:
         """Patch the object. A patch that concerns the garbage collector is checked against the version that it carries."""
         digest, metadata = hash(encode(patch)), patch.get("metadata", {})
 
-        async def attempt() -> KubeObject:
-            return await self._send({**patch, "metadata": await self._safe_metadata(metadata)}, digest, exact=True)
+        async def attempt(exact: bool) -> KubeObject:
+            return await self._send(
+                {**patch, "metadata": await self._safe_metadata(metadata, exact=exact)}, digest, exact=exact
+            )
 
         async with self._lock:
             if not metadata.get("ownerReferences") and "finalizers" not in metadata:
                 return await self._send(patch, digest, exact=exact)
-            if not exact and (version := metadata.get("resourceVersion")):
-                if version != self._object.resource_version:
-                    await self._read()
-                return await self._send({**patch, "metadata": await self._safe_metadata(metadata)}, digest, exact=False)
-            return await (attempt() if exact else self._until_no_conflict(attempt))
+            if exact or metadata.get("resourceVersion"):
+                return await attempt(exact)
+            return await self._until_no_conflict(attempt)
 
     async def set_finalizer(self, name: str, *, present: bool) -> KubeObject:
         """Add or remove one finalizer."""
@@ -77,7 +82,7 @@ class Patcher:
             patch = {"metadata": {"finalizers": [*others, name] if present else others}}
             return await self._send(patch, hash((name, present)), exact=True)
 
-    async def _safe_metadata(self, metadata: Mapping[str, Any]) -> dict[str, Any]:
+    async def _safe_metadata(self, metadata: Mapping[str, Any], *, exact: bool) -> dict[str, Any]:
         run, safe = self._run, dict(metadata)
         if "finalizers" in metadata:
             # The list was made before the object was deleted, and must not change how its dependents are treated.
@@ -92,7 +97,7 @@ class Patcher:
             present = references_of(self._object if isinstance(self._object, KubeObject) else None)
             # An owner that this patch removes may be the only one that keeps the object alive.
             removes = {*map(identity, present)} - {*map(identity, wanted)}
-            had = {one.uid for one in run.object.metadata.owner_references} - {one["uid"] for one in present}
+            had = self._owners_seen - {one["uid"] for one in present}
             safe["ownerReferences"] = (
                 await safe_references(
                     run,
@@ -100,24 +105,24 @@ class Patcher:
                     run.object.key,
                     wanted,
                     exists=True,
-                    present=() if removes else present,
+                    present=present if exact and not removes else (),
                     set_before=had,
                 )
                 or None
             )
         return safe
 
-    async def _until_no_conflict(self, attempt: Callable[[], Awaitable[KubeObject]]) -> KubeObject:
-        pause = 0.0
+    async def _until_no_conflict(self, attempt: Callable[[bool], Awaitable[KubeObject]]) -> KubeObject:
+        conflicts = 0
         while True:
             version = self._object.resource_version
             try:
-                return await attempt()
+                return await attempt(conflicts < _EXACT_ATTEMPTS)
             except ApiError as error:
                 if error.status != 409 or error.retry_after:
                     raise
-                await asyncio.sleep(pause)
-                pause += _PAUSE_SECONDS
+                await asyncio.sleep(conflicts * _PAUSE_SECONDS)
+                conflicts += 1
                 await self._read()
                 if self._object.resource_version == version:  # it was refused for another reason
                     raise
@@ -139,6 +144,7 @@ class Patcher:
                 raise DeletedError(error.message, status=404, reason=error.reason) from error
             raise
         self._object = found
+        self._owners_seen |= {one.uid for one in found.metadata.owner_references}
         if run.history.add(target, Record(digest, found.uid)) and isinstance(known, KubeObject):
             run.history.quarrels += Quarrel.find(run.resource, patch, known, found)
         return found

@@ -222,12 +222,13 @@ class FakeApiServer(FakeCluster):
         """The ClusterRole, as YAML, that allows every request so far and nothing else; with a namespace, the Role there.
 
         What a test does with the methods of this class does not count. Take the role at the end of a test that makes the
-        program do everything it can do.
+        program do everything it can do. It includes the rights that OpenShift requires for owner references.
 
         Raises:
             ValueError: a Role in one namespace cannot allow what was asked for.
         """
-        return rbac.role(name, self.requests, namespace)
+        plurals = {(one.resource.group, one.kind): one.resource.plural for one in self._served.values()}
+        return rbac.role(name, self.requests, namespace, plurals)
 
     def add_subresource(self, resource: Resource, name: str, handler: SubresourceHandler) -> None:
         """Serve POSTs to a subresource, such as `eviction` of pods."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -13,36 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
-from informer.controller import Backoff, Condition, Context, Manager, TerminalError
+from informer.controller import Backoff, Condition, Context, Manager
 from informer.controller.merge_patch import holds
 from informer.testing import FakeApiServer, faults, match
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website, writes
-
-NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)
-Act = Callable[[KubeObject, Context], Awaitable[Any]]
-
-
-async def once(server: FakeApiServer, act: Act, setup: Any = lambda _manager, _controller: None) -> Any:
-    """What a function does in the first run for the website `a`; what it raises is raised here."""
-    results: list[Any] = []
-
-    async def reconcile(obj: KubeObject, context: Context) -> None:
-        if not results:
-            try:
-                results.append(await act(obj, context))
-            except Exception as error:
-                results.append(error)
-                raise TerminalError(str(error)) from error
-
-    async with operating(server, reconcile, setup):
-        await asyncio.sleep(5)
-    if isinstance(results[0], Exception):
-        raise results[0]
-    return results[0]
-
-
-def config_map(name: str = "c", **metadata: Any) -> dict[str, Any]:
-    return {"metadata": {"name": name, **metadata}, "data": {"a": "b"}}
+from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config_map, once, operating, website, writes
 
 
 async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from informer.testing.apiserver.requests import RecordedRequest
@@ -13,8 +13,10 @@ VERBS: Final = ("get", "list", "watch", "create", "update", "patch", "delete", "
 _FOLLOWS_CREATE: Final = {("coordination.k8s.io", "leases"): "update", ("", "events"): "patch"}
 
 
-def role(name: str, requests: Iterable[RecordedRequest], namespace: str | None) -> str:
-    """A ClusterRole, or the Role of one namespace, as YAML."""
+def role(
+    name: str, requests: Sequence[RecordedRequest], namespace: str | None, plurals: Mapping[tuple[str, str], str]
+) -> str:
+    """A ClusterRole, or the Role of one namespace, as YAML. `plurals` has the resources by group and kind."""
     verbs: dict[tuple[str, str], set[str]] = {}
     for request in requests:
         if not request.verb:
@@ -32,6 +34,8 @@ def role(name: str, requests: Iterable[RecordedRequest], namespace: str | None) 
             needed.add("create")  # an apply, or a PUT of a lease, that found nothing
         if request.verb == "create" and (request.group, resource) in _FOLLOWS_CREATE:
             needed.add(_FOLLOWS_CREATE[request.group, resource])
+    for group, resource, verb in _for_owner_references(requests, plurals):
+        verbs.setdefault((group, resource), set()).add(verb)
     rules: dict[tuple[str, tuple[str, ...]], list[str]] = {}
     for (group, resource), found in sorted(verbs.items()):
         rules.setdefault((group, tuple(sorted(found, key=VERBS.index))), []).append(resource)
@@ -47,3 +51,29 @@ def role(name: str, requests: Iterable[RecordedRequest], namespace: str | None) 
             f"  verbs: {json.dumps(needed_verbs)}",
         ]
     return "\n".join(lines) + "\n"
+
+
+def _for_owner_references(
+    requests: Sequence[RecordedRequest], plurals: Mapping[tuple[str, str], str]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield group, resource and verb of what the admission plugin OwnerReferencesPermissionEnforcement requires."""
+    created_with: dict[str, list[str]] = {}
+    for request in requests:
+        if request.status not in {200, 201} or request.subresource:
+            continue
+        try:
+            references = json.loads(request.body)["metadata"]["ownerReferences"] or []
+        except (ValueError, LookupError, TypeError):
+            continue
+        for reference in references:
+            group = reference.get("apiVersion", "").rpartition("/")[0]
+            if reference.get("blockOwnerDeletion") and (plural := plurals.get((group, reference.get("kind")))):
+                yield group, f"{plural}/finalizers", "update"
+        owners = [reference.get("uid") for reference in references]
+        if request.status == 201:
+            created_with[request.path] = owners
+            changes_owners = request.flag("force")  # a forced apply would also have taken an object that exists
+        else:
+            changes_owners = request.verb == "patch" and created_with.get(request.path) != owners
+        if owners and changes_owners:
+            yield request.group, request.plural, "delete"

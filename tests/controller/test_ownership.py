@@ -1,0 +1,223 @@
+"""Which objects and fields an operator takes, and which it leaves alone."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+from itertools import count
+
+import pytest
+import yaml
+
+from eviction import Requeue
+from informer import ApiError
+from informer.controller import RetryError
+from informer.testing import faults, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    EVENTS,
+    WEBSITES,
+    config_map,
+    once,
+    operating,
+    owners,
+    owning,
+    reference,
+    website,
+    writes,
+)
+
+every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
+THEIRS = {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}}
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+@every_cache
+@pytest.mark.parametrize("how", ["owned", "unowned", "reference in the body"])
+async def test_what_others_made_stays(server, site, setup, how):
+    """When an object is not the operator's, it should stay as it is under adopt=False, whatever the caches know."""
+    theirs = server.create(CONFIG_MAPS, THEIRS)
+    body = config_map(ownerReferences=[reference(site)]) if how == "reference in the body" else config_map()
+    with pytest.raises(ValueError, match="shop/c exists and this operator has not made it"):
+        await once(
+            server, lambda _, context: context.apply(CONFIG_MAPS, body, adopt=False, owned=how != "unowned"), setup
+        )
+    assert server.objects(CONFIG_MAPS) == [theirs]
+
+
+@every_cache
+@pytest.mark.parametrize("owned", [True, False])
+async def test_its_own_after_a_restart(server, setup, owned):
+    """When an object is its own, it should take one request to create and at most three to change after a restart."""
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=False, owned=owned), setup)
+    assert len(writes(server)) == 1
+    body = config_map() | {"data": {"a": "new"}}
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, adopt=False, owned=owned), setup)
+    assert found["data"] == {"a": "new"}
+    assert len(writes(server)) <= 4
+    assert len(server.lists(WEBSITES)) <= 2
+
+
+async def test_one_request_without_a_cache(server, caplog):
+    """When no informer follows an object, it should cost one request in each run, and be no quarrel."""
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(), adopt=False)
+        return Requeue.after(1)
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(9.5)
+    assert len(writes(server)) == 10
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("adopt", [None, True])
+async def test_taking_over(server, caplog, adopt):
+    """When an object is taken over, it should be reported once unless the author has asked for it."""
+    server.create(CONFIG_MAPS, THEIRS)
+    for _ in range(2):
+        found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt))
+    assert (found["data"], owners(found)) == ({"a": "b"}, ["a"])
+    texts = [*caplog.messages, *(one["message"] for one in server.objects(EVENTS))]
+    assert len(texts) == (0 if adopt else 2)
+    assert all(word in text for text in texts for word in ("shop/c", "adopt=False", "adopt=True"))
+
+
+@every_cache
+async def test_another_controller(server, site, setup):
+    """When the controller is a namesake in another API group, it should keep its object even from adopt=True."""
+    other = reference(site, apiVersion="other.test/v1", uid="other", controller=True)
+    theirs = server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[other]))
+    with pytest.raises(ValueError, match="belongs to another controller"):
+        await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=True), setup)
+    assert server.objects(CONFIG_MAPS) == [theirs]
+
+
+@pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
+@pytest.mark.parametrize("replaced", [True, False])
+async def test_known_object_is_deleted(server, options, replaced):
+    """When a known object is deleted unnoticed, it should be created again, and another of its name be a conflict."""
+
+    async def act(_, context):
+        await context.apply(CONFIG_MAPS, config_map(), **options)
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        if replaced:
+            server.create(CONFIG_MAPS, THEIRS)
+        await context.apply(CONFIG_MAPS, config_map() | {"data": {"a": "new"}}, **options)
+
+    with pytest.raises(ApiError, match="409") if replaced else nullcontext():
+        await once(server, act)
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "theirs" if replaced else "new"}
+
+
+async def test_version_in_the_body(server):
+    """When the author puts a version into the body, it should still be the condition of the write."""
+
+    async def act(_, context):
+        made = await context.apply(CONFIG_MAPS, config_map())
+        for value in ("first", "second"):
+            await context.apply(CONFIG_MAPS, config_map(resourceVersion=made.resource_version) | {"data": {"a": value}})
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "first"}
+
+
+@every_cache
+@pytest.mark.parametrize("exists", [True, False])
+async def test_get_or_create(server, setup, exists):
+    """When a password is generated in each run, it should be set once, and be owned only if the operator has created it."""
+    if exists:
+        server.create(CONFIG_MAPS, THEIRS)
+    passwords = map(str, count())
+    for _ in range(2):
+        found = await once(
+            server,
+            lambda _, context: context.get_or_create(CONFIG_MAPS, config_map() | {"data": {"a": next(passwords)}}),
+            setup,
+        )
+        assert (found["data"]["a"], owners(found)) == (("theirs", []) if exists else ("0", ["a"]))
+
+
+async def test_apply_after_get_or_create(server):
+    """When a label is applied to what was created once, it should keep its content."""
+
+    async def act(_, context):
+        await context.get_or_create(CONFIG_MAPS, config_map())
+        return await context.apply(CONFIG_MAPS, {"metadata": {"name": "c", "labels": {"a": "b"}}}, adopt=False)
+
+    assert (await once(server, act))["data"] == {"a": "b"}
+
+
+async def test_get_or_create_waits(server, site):
+    """When an object is about to go with an earlier owner of the same name, it should not be returned."""
+    server.create(
+        CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
+    )
+    with pytest.raises(RetryError, match="earlier Website a"):
+        await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
+
+
+async def test_shares(server):
+    """When objects with long names share an object, it should hold each share until its finalizer takes that back."""
+    names = ["x" * 200 + last for last in "yz"]
+    for name in names:
+        server.create(WEBSITES, website(name))
+    server.create(CONFIG_MAPS, THEIRS)
+
+    async def reconcile(obj, context):
+        await context.apply(CONFIG_MAPS, config_map() | {"data": {f"of-{obj.name[-1]}": "1"}}, shared=True)
+
+    async def finalize(_, context):
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}}, shared=True)
+
+    async with operating(server, reconcile, lambda _, one: one.finalizer("example.test/share", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, names[0], namespace="shop")
+        await asyncio.sleep(1)
+        (found,) = server.objects(CONFIG_MAPS)
+        assert (found["data"], owners(found)) == ({"a": "theirs", "of-a": "1", "of-z": "1"}, [])
+        managers = [one["manager"] for one in found["metadata"]["managedFields"]]
+        assert "websites/websites/shop/a" in managers
+        assert max(map(len, managers)) == 128
+
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        server.delete(WEBSITES, names[1], namespace="shop")
+        await asyncio.sleep(1)
+    assert server.objects(CONFIG_MAPS) == [], "taking a share back creates nothing"
+    assert len(server.objects(WEBSITES)) == 1
+
+
+@pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
+async def test_the_role(server, adopt, exists):
+    """When a role is generated, it should allow blocking the owner, and deleting only what may be taken over."""
+    if exists:
+        server.create(CONFIG_MAPS, THEIRS)
+    for _ in range(2):
+        await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt), owning())
+    verbs = {name: rule["verbs"] for rule in yaml.safe_load(server.role("r"))["rules"] for name in rule["resources"]}
+    assert verbs["websites/finalizers"] == ["update"]
+    assert ("delete" in verbs["configmaps"]) == (adopt is not False)
+
+
+async def test_blocking_is_refused(server, caplog):
+    """When the server refuses blockOwnerDeletion, it should be left out with one warning, and be tried again later."""
+    refusal = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion if an ownerReference refers to")
+    server.faults.add(match(when=lambda request: b"blockOwnerDeletion" in request.body), refusal)
+    names = map(str, count())
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(next(names)))
+        return Requeue.after(400)
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(900)
+    blocking = [one["metadata"]["ownerReferences"][0].get("blockOwnerDeletion") for one in server.objects(CONFIG_MAPS)]
+    assert blocking == [None, None, True]
+    (line,) = caplog.messages
+    assert "websites/finalizers" in line

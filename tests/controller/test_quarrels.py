@@ -1,0 +1,214 @@
+"""No needless write, and no race with a program that changes things back."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from unittest.mock import AsyncMock
+
+import pytest
+
+from informer.controller import Backoff, Condition
+from informer.testing import StatusError, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    SECRETS,
+    WEBSITES,
+    config_map,
+    operating,
+    owning,
+    reference,
+    website,
+    writes,
+)
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def undoing(server, undo, name="c"):
+    """Call a function right after each write to an object."""
+
+    async def fault(_exchange, proceed):
+        try:
+            await proceed()
+        finally:
+            with suppress(StatusError):
+                undo(server)
+
+    server.faults.add(match(name=name), fault, times=None)
+
+
+def change_back(server):
+    server.patch(CONFIG_MAPS, "c", {"data": {"a": "theirs"}}, namespace="shop")
+
+
+async def publish(_, context):
+    await context.apply(CONFIG_MAPS, config_map(), adopt=False)
+
+
+@pytest.mark.parametrize(("cache", "expected"), [("cached", 1), ("metadata only", 1), ("no managed fields", 9)])
+async def test_changes_of_other_fields(server, caplog, cache, expected):
+    """When others change only their own fields, it should send nothing if it has managedFields, and never see a quarrel."""
+    async with operating(server, publish, CACHES[cache]):
+        for number in range(8):
+            await asyncio.sleep(1)
+            server.patch(CONFIG_MAPS, "c", {"metadata": {"annotations": {"n": str(number)}}}, namespace="shop")
+        await asyncio.sleep(1)
+        assert len(writes(server)) == expected
+        change_back(server)
+        await asyncio.sleep(1)
+    assert (server.objects(CONFIG_MAPS)[0]["data"], caplog.text) == ({"a": "b"}, "")
+
+
+async def test_string_data(server):
+    """When a key of stringData is changed by a person, it should be put back."""
+    server.add_resource(SECRETS)
+
+    async def reconcile(_, context):
+        await context.apply(
+            SECRETS, {"metadata": {"name": "s"}, "stringData": {"a": "é"}, "data": {"a": "", "b": "Yg=="}}
+        )
+
+    async with operating(server, reconcile, owning(SECRETS)):
+        await asyncio.sleep(1)
+        server.patch(SECRETS, "s", {"data": {"a": "eA=="}}, namespace="shop")
+        await asyncio.sleep(1)
+    assert server.objects(SECRETS)[0]["data"] == {"a": "w6k=", "b": "Yg=="}
+    assert not any(b"stringData" in one.body for one in server.requests)
+
+
+QUARRELS = {
+    "field": (publish, "c", change_back, "'data.a' of configmaps.v1 shop/c is changed back by 'test'"),
+    "deleted": (
+        publish,
+        "c",
+        lambda server: server.delete(CONFIG_MAPS, "c", namespace="shop"),
+        "shop/c is deleted each time",
+    ),
+    "created": (
+        lambda _, context: context.delete(CONFIG_MAPS, "c"),
+        "c",
+        lambda server: server.create(
+            CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(server.objects(WEBSITES)[0])])
+        ),
+        "shop/c is created again",
+    ),
+    "status": (
+        lambda _, context: context.patch_status({}, Condition("Ready", True, "Up")),
+        "a",
+        lambda server: server.patch(WEBSITES, "a", {"status": {"conditions": []}}, namespace="shop"),
+        "'status.conditions'",
+    ),
+    "spec": (
+        lambda _, context: context.patch({"spec": {"size": 1}}),
+        "a",
+        lambda server: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"),
+        "'spec.size'",
+    ),
+}
+
+
+@pytest.mark.parametrize(("write", "name", "undo", "text"), QUARRELS.values(), ids=QUARRELS)
+async def test_a_quarrel(server, caplog, write, name, undo, text):
+    """When each write is undone, it should slow down to one run a minute and say why, once."""
+    undoing(server, undo, name)
+    times = []
+
+    async def reconcile(obj, context):
+        times.append(now())
+        await write(obj, context)
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(400)
+    assert len(times) < 25
+    assert times[-1] - times[-2] == pytest.approx(60, abs=1)
+    (line,) = caplog.messages
+    assert text in line
+    assert "kubectl get" in line
+
+
+@pytest.mark.parametrize("data", [lambda name: {name: "1"}, lambda name: {"last": name}], ids=["fields", "values"])
+async def test_a_quarrel_with_itself(server, caplog, data):
+    """When two objects apply different bodies to one object, it should slow down and name shared=True."""
+    server.create(WEBSITES, website("b"))
+
+    async def reconcile(obj, context):
+        await context.apply(CONFIG_MAPS, config_map() | {"data": data(obj.name)}, owned=False)
+
+    async with operating(
+        server,
+        reconcile,
+        lambda manager, one: one.watches(manager.factory.informer(CONFIG_MAPS), lambda _: ["shop/a", "shop/b"]),
+    ):
+        await asyncio.sleep(200)
+    assert len(writes(server)) < 40
+    assert ["shared=True" in line for line in caplog.messages] == [True, True]
+
+
+async def test_people_do_not_wait(server):
+    """When a key rests, it should hold no worker, and run at once for an edit and for a deletion."""
+    undoing(server, change_back)
+    seen = []
+
+    async def reconcile(obj, context):
+        seen.append((obj.name, obj.metadata.generation))
+        if obj.name == "a":
+            await publish(obj, context)
+
+    async with operating(
+        server,
+        reconcile,
+        lambda manager, one: owning()(manager, one).finalizer("example.test/f", AsyncMock(return_value=None)),
+        workers=1,
+        backoff=Backoff(initial=60),
+    ):
+        await asyncio.sleep(10)
+        seen.clear()
+        server.create(WEBSITES, website("b"))
+        server.patch(WEBSITES, "a", {"spec": {"size": 1}}, namespace="shop")
+        await asyncio.sleep(1)
+        assert set(seen) == {("a", 2), ("b", 1)}
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+        assert len(server.objects(WEBSITES)) == 1
+
+
+async def test_edits_are_no_quarrel(server, caplog):
+    """When each edit takes the status through the same phases, or a repair is needed now and then, it should not warn."""
+
+    async def reconcile(obj, context):
+        await publish(obj, context)
+        if obj.get("status", {}).get("seen") != obj.metadata.generation:
+            await context.patch_status({"phase": "Working"})
+            await context.patch_status({"phase": "Done", "seen": obj.metadata.generation})
+
+    async with operating(server, reconcile, owning()):
+        for number in range(8):
+            server.patch(WEBSITES, "a", {"spec": {"size": number}}, namespace="shop")
+            await asyncio.sleep(5)
+        for _ in range(8):
+            change_back(server)
+            await asyncio.sleep(70)
+    assert caplog.text == ""
+
+
+async def test_twenty_runs_a_second(server):
+    """When each run causes the next one by writing something new, it should run at most 20 times in any second."""
+    times = []
+
+    async def reconcile(_, context):
+        times.append(now())
+        await context.patch_status({"runs": min(len(times), 50)})
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(5)
+    assert len(times) == 51
+    assert all(late - early > 1 for early, late in zip(times, times[20:], strict=False))

@@ -1,0 +1,337 @@
+"""An operator's writes among the real garbage collector, field management and admission."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import yaml
+from prometheus_client import CollectorRegistry
+
+from eviction import Requeue
+from informer import ApiError, InformerOptions, Resource
+from informer.controller import Backoff, Condition, Manager
+from informer.testing import FakeApiServer
+from tests.controller.operating import CONFIG_MAPS, EVENTS, SECRETS, config_map, owners, reference
+from tests.logs import Log
+from tests.real.clusters import GIVE_UP_SECONDS, MERGE, NAMESPACES, Cluster, may_read, wait_until
+from tests.real.servers import own_server
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+# The owners are of a built-in kind, because the garbage collector takes up to 30 s to learn of a new CRD.
+OWNERS = Resource("policy", "v1", "poddisruptionbudgets", kind="PodDisruptionBudget")
+CLAIMS = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVolumeClaim")
+DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
+HOLD = ["kube-informer.test/hold"]
+
+
+@asynccontextmanager
+async def operator(api, resource, namespace, reconcile, *children):
+    options = InformerOptions(registry=CollectorRegistry())
+    manager = Manager(
+        "shop", api=api, leader_election=False, port=None, handle_signals=False, options=options, on_fatal=print
+    )
+    await manager.start()
+    try:
+        first, *others = (manager.factory.informer(one, namespace=namespace) for one in (resource, *children))
+        yield manager, manager.controller(first, reconcile, backoff=Backoff(initial=0.05, maximum=1)).owns(*others)
+    finally:
+        await manager.stop()
+
+
+@asynccontextmanager
+async def during_a_run(api, resource, namespace, *children):
+    """Yield the context of a run that lasts as long as the block, and the manager."""
+    contexts, ended = asyncio.Queue(), asyncio.Event()
+
+    async def reconcile(_, context):
+        contexts.put_nowait(context)
+        await ended.wait()
+
+    async with operator(api, resource, namespace, reconcile, *children) as (manager, _):
+        try:
+            yield await asyncio.wait_for(contexts.get(), GIVE_UP_SECONDS), manager
+        finally:
+            ended.set()
+
+
+class Place:
+    """One namespace, as its user sees it."""
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        self.cluster, self.name = cluster, name
+
+    async def create(self, resource, name, **content):
+        return await self.cluster.create(resource, {"metadata": {"name": name, "namespace": self.name}, **content})
+
+    async def objects(self, resource) -> dict[str, Any]:
+        return {
+            one["metadata"]["name"]: one
+            for one in (await self.cluster.request("GET", resource.path(self.name)))["items"]
+        }
+
+    async def until(self, resource, condition) -> None:
+        async def holds():
+            return condition(await self.objects(resource))
+
+        await wait_until(holds)
+
+    async def patch(self, resource, name, patch):
+        return await self.cluster.request(
+            "PATCH", f"{resource.path(self.name, name)}?fieldManager=user", patch, content_type=MERGE
+        )
+
+    async def delete(self, resource, name, cascade="Background") -> None:
+        await self.cluster.request("DELETE", f"{resource.path(self.name, name)}?propagationPolicy={cascade}")
+
+    async def collector_has_seen(self, resource, **content) -> None:
+        """Wait until the collector has deleted a new object without a living owner; it knows the earlier ones of that kind then."""
+        gone = {"apiVersion": "v1", "kind": "Secret", "name": "gone", "uid": self.name}
+        await self.cluster.create(
+            resource, {"metadata": {"name": "marker", "namespace": self.name, "ownerReferences": [gone]}, **content}
+        )
+        await self.until(resource, lambda found: "marker" not in found)
+
+
+@pytest.fixture
+async def place(core: Cluster) -> Place:
+    made = Place(core, await core.namespace())
+    await made.create(OWNERS, "a", spec={})
+    return made
+
+
+async def test_whose_object(cluster: Cluster):
+    """When no cache knows an object, it should be the server that tells whose it is, and whether it is still the same."""
+    widgets, place = await cluster.widgets(), Place(cluster, await cluster.namespace())
+    children = SECRETS if cluster.serves_core else await cluster.widgets()
+    member = "data" if cluster.serves_core else "spec"
+    await place.create(widgets, "a", spec={})
+    theirs = await place.create(children, "theirs", **{member: {"password": "dXNlcg=="}})
+
+    def body(name, **content):
+        return {"metadata": {"name": name}, member: content}
+
+    async with during_a_run(cluster.client, widgets, place.name) as (context, _):
+        with pytest.raises(ValueError, match="has not made it"):
+            await context.apply(children, body("theirs", password="b3Vycw=="), adopt=False)
+        assert (await context.get_or_create(children, body("theirs")))[member] == theirs[member]
+        assert await cluster.get(children, "theirs", namespace=place.name) == theirs
+
+        assert len((await context.apply(children, body("theirs", more="YQ=="), shared=True))[member]) == 2
+        assert (await context.apply(children, {"metadata": {"name": "theirs"}}, shared=True))[member] == theirs[member]
+        assert owners(await context.apply(children, body("theirs", more="YQ=="), adopt=True)) == ["a"]
+
+        await context.get_or_create(children, body("ours", password="b3Vycw=="))
+        assert len((await context.apply(children, body("ours", more="YQ=="), adopt=False))[member]) == 2
+
+        for resource, name in ((children, "ours"), (widgets, "a")):
+            await place.delete(resource, name)
+            await place.create(resource, name)
+        for write in (
+            lambda: context.apply(children, body("ours", more="Yg=="), owned=False),
+            lambda: context.patch({"spec": {"size": 1}}),
+            lambda: context.patch_status({"ready": True}),
+        ):
+            with pytest.raises(ApiError, match="409.*created again"):
+                await write()
+    assert (await place.objects(widgets))["a"].keys() == {"apiVersion", "kind", "metadata"}
+
+
+async def test_orphaned_claim(core: Cluster, place: Place):
+    """When the owner is deleted with --cascade=orphan during its run, its volume claim should stay."""
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.apply(CLAIMS, {"metadata": {"name": "data"}, "spec": spec})
+        await place.collector_has_seen(CLAIMS, spec=spec)
+        await core.kubectl("delete", "pdb", "a", "-n", place.name, "--cascade=orphan")
+        with pytest.raises(ApiError, match="its owner PodDisruptionBudget a is gone"):
+            await context.apply(CLAIMS, {"metadata": {"name": "data", "labels": {"a": "b"}}, "spec": spec})
+    claim = (await place.objects(CLAIMS))["data"]
+    assert not claim["metadata"].keys() & {"ownerReferences", "deletionTimestamp"}
+
+
+async def test_references_of_the_author(core: Cluster, place: Place):
+    """When a body names owners, it should be refused for one in another namespace, and pass for a cluster-scoped one."""
+    far = await Place(core, await core.namespace()).create(SECRETS, "far")
+    namespace = await core.get(NAMESPACES, place.name)
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.apply(CONFIG_MAPS, config_map(ownerReferences=[reference(namespace)]))
+        with pytest.raises(ApiError, match="another namespace"):
+            await context.apply(CONFIG_MAPS, config_map(ownerReferences=[reference(far)]))
+        with pytest.raises(ApiError, match="another namespace"):
+            await context.patch({"metadata": {"ownerReferences": [reference(far)]}})
+    await place.collector_has_seen(CONFIG_MAPS)
+    assert owners((await place.objects(CONFIG_MAPS))["c"]) == [place.name]
+
+
+async def test_foreground(core: Cluster, place: Place):
+    """When the owner is deleted in the foreground, it should wait for its objects, and its finalizer's job last until it is done."""
+    jobs, done = set(), asyncio.Event()
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(finalizers=HOLD), adopt=False)
+
+    async def finalize(_, context):
+        jobs.add((await context.apply(CONFIG_MAPS, config_map("job"), adopt=False)).uid)
+        return None if done.is_set() else Requeue.after(0.1)
+
+    async with operator(core.client, OWNERS, place.name, reconcile, CONFIG_MAPS) as (_, controller):
+        controller.finalizer("kube-informer.test/job", finalize)
+        await place.until(CONFIG_MAPS, lambda found: "c" in found)
+        await place.collector_has_seen(CONFIG_MAPS)
+        await place.delete(OWNERS, "a", "Foreground")
+        await place.until(CONFIG_MAPS, lambda found: "job" in found and "deletionTimestamp" in found["c"]["metadata"])
+        await place.collector_has_seen(CONFIG_MAPS)
+        assert {(await place.objects(CONFIG_MAPS))["job"]["metadata"]["uid"]} == jobs
+        done.set()
+        await place.until(OWNERS, lambda found: found["a"]["metadata"]["finalizers"] == ["foregroundDeletion"])
+        await place.patch(CONFIG_MAPS, "c", {"metadata": {"finalizers": None}})
+        await place.until(OWNERS, lambda found: not found)
+        await place.until(CONFIG_MAPS, lambda found: not found.keys() & {"c", "job"})
+
+
+def deployment(image: str = "web:1") -> dict[str, Any]:
+    container = {
+        "name": "web",
+        "image": image,
+        "ports": [{"containerPort": 80}],
+        "resources": {"limits": {"cpu": "1000m", "memory": "2048Mi"}},
+    }
+    template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}}
+    return {
+        "metadata": {"name": "web"},
+        "spec": {"replicas": 0, "strategy": {}, "selector": {"matchLabels": {"app": "web"}}, "template": template},
+    }
+
+
+async def test_no_needless_write(core: Cluster, place: Place):
+    """When the server normalises values and others write their own fields, it should send nothing until one of ours changes."""
+    secret = {"metadata": {"name": "web"}, "stringData": {"a": "b"}}
+    cases = [
+        (
+            DEPLOYMENTS,
+            deployment(),
+            {"spec": {"strategy": {"rollingUpdate": {"maxSurge": 3}}}},
+            {"spec": {"template": {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}}},
+        ),
+        (SECRETS, secret, {"data": {"other": "eA=="}}, {"data": {"a": "eA=="}}),
+    ]
+    async with during_a_run(core.client, OWNERS, place.name, DEPLOYMENTS, SECRETS) as (context, manager):
+        for resource, body, theirs, ours in cases:
+            await context.apply(resource, body, adopt=False)
+            await place.until(DEPLOYMENTS, lambda found: found["web"]["status"])
+            for patch, expected in ((theirs, 0), (ours, 1)):
+                version = (await place.patch(resource, "web", patch))["metadata"]["resourceVersion"]
+                await manager.factory.informer(resource, namespace=place.name).wait_for_version(
+                    version, timeout=GIVE_UP_SECONDS
+                )
+                before = len(context.writes)
+                await context.apply(resource, body, adopt=False)
+                assert len(context.writes) - before == expected
+
+
+async def test_a_quarrel(core: Cluster, place: Place, caplog):
+    """When another program keeps setting an image, it should be named with that field, and with a command that works."""
+
+    async def reconcile(_, context):
+        await context.apply(DEPLOYMENTS, deployment(), adopt=False)
+
+    async def fight():
+        await place.patch(DEPLOYMENTS, "web", deployment("web:2"))
+        return bool(Log(caplog).at(logging.WARNING, "keeps repeating"))
+
+    async with operator(core.client, OWNERS, place.name, reconcile, DEPLOYMENTS):
+        await place.until(DEPLOYMENTS, bool)
+        await wait_until(fight)
+    (line,) = Log(caplog).at(logging.WARNING, "keeps repeating")
+    assert re.search(r"'spec.template.spec.containers\[0].image' of .*/web is changed back by 'user'\.", line.message)
+    assert "manager: shop" in await core.shell(line.message.partition("run: ")[2].replace(" --watch", ""))
+
+
+async def test_what_the_server_says(core: Cluster, place: Place, caplog):
+    """When the server drops a field, it should be logged once; when it quotes a Secret, that should not be shown."""
+    await place.create(SECRETS, "s", data={"a": "aHVudGVyMg=="})
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        for _ in range(3):
+            await context.patch_status({"externalId": "1"}, Condition("Ready", False, "Failed", "x" * 40000))
+    assert len(Log(caplog).at(logging.WARNING, 'unknown field "status.externalId"')) == 1
+    async with during_a_run(core.client, SECRETS, place.name) as (context, _):
+        with pytest.raises(ApiError) as patched:
+            await context.patch({"data": {"b": "!"}})
+        with pytest.raises(ApiError) as applied:
+            await context.apply(SECRETS, {"metadata": {"name": "pin"}, "data": {"pin": 192837465}})
+    assert "aHVudGVyMg" not in str(patched.value)
+    assert "192837465" not in str(applied.value)
+
+
+async def test_a_namespace_that_is_deleted(core: Cluster, place: Place, caplog):
+    """When its namespace is being deleted, it should be no error that a run cannot create anything."""
+    caplog.set_level(logging.INFO, "informer.controller")
+    doomed = Place(core, await core.namespace())
+    await core.create(SECRETS, {"metadata": {"name": "hold", "namespace": doomed.name, "finalizers": HOLD}})
+    await core.delete(NAMESPACES, doomed.name)
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(namespace=doomed.name), owned=False)
+        return Requeue.after(0.1)
+
+    async def refused():
+        return len(Log(caplog).at(logging.INFO, "being terminated")) > 2
+
+    async with operator(core.client, OWNERS, place.name, reconcile):
+        await wait_until(refused)
+    await doomed.patch(SECRETS, "hold", {"metadata": {"finalizers": None}})
+    assert not Log(caplog).errors()
+
+
+@pytest.fixture(scope="module")
+def openshift():
+    with own_server(
+        "cluster", "--enable-admission-plugins=OwnerReferencesPermissionEnforcement", controllers=False
+    ) as server:
+        yield server
+
+
+async def generated_rules(adopt: bool) -> list[Any]:
+    async with FakeApiServer([OWNERS, CONFIG_MAPS, EVENTS]) as server, server.api_client() as api:
+        server.create(OWNERS, {"metadata": {"name": "a"}, "spec": {}})
+        async with during_a_run(api, OWNERS, "default") as (context, _):
+            await context.apply(CONFIG_MAPS, config_map(), adopt=adopt)
+        return yaml.safe_load(server.role("shop"))["rules"]
+
+
+# As the first release generated them for the same operator.
+OLD_RULES = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["create", "patch"]}, may_read(OWNERS)]
+
+
+@pytest.mark.parametrize(
+    ("role", "blocks"), [("adopting", [True, True]), ("safe", [True, None]), ("old", [None, None])]
+)
+async def test_openshift(openshift, caplog, role, blocks):
+    """When owner references need rights, it should write new objects and those of an older version with each generated role."""
+    async with openshift.cluster() as cluster:
+        rules = OLD_RULES if role == "old" else await generated_rules(role == "adopting")
+        api = await cluster.api_client(kubeconfig=await cluster.account(*rules))
+        place = Place(cluster, await cluster.namespace())
+        owner = reference(await place.create(OWNERS, "a", spec={}), controller=True)
+        old = {"apiVersion": "v1", "kind": "ConfigMap", **config_map("old", ownerReferences=[owner])}
+        await cluster.kubectl(
+            "apply", "--server-side", "--field-manager=shop", "-n", place.name, "-f-", stdin=yaml.safe_dump(old)
+        )
+        await place.create(CONFIG_MAPS, "helm")
+        async with during_a_run(api, OWNERS, place.name) as (context, _):
+            for value in "12":
+                found = [
+                    await context.apply(CONFIG_MAPS, config_map(name) | {"data": {"b": value}}, adopt=False)
+                    for name in ("new", "old")
+                ]
+                assert [one["data"] for one in found] == [{"b": value}] * 2
+                assert [one["metadata"]["ownerReferences"][0].get("blockOwnerDeletion") for one in found] == blocks
+            if role == "adopting":
+                assert owners(await context.apply(CONFIG_MAPS, config_map("helm"), adopt=True)) == ["a"]
+    assert len(Log(caplog).at(logging.WARNING, "blockOwnerDeletion")) == (role != "adopting")
