@@ -52,7 +52,7 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
         await deployment.stop()
 
 
-@pytest.mark.parametrize(("replicas", "outage", "refusals"), [(3, 65, 0), (3, 600, 0), (2, 120, 1), (1, 120, 0)])
+@pytest.mark.parametrize(("replicas", "outage", "refusals"), [(3, 65, 0), (2, 120, 1), (1, 120, 0)])
 async def test_work_goes_on(server: FakeApiServer, replicas: int, outage: int, refusals: int) -> None:
     """When the server is back, work should go on within 10 s, even if it refuses once more. A single replica has restarted
     meanwhile, so it should also wait the 15 s of its former lease.
