@@ -46,6 +46,7 @@ ROWS = (
             Panel("Not live", ((f"count(informer_live{SELECTED} == 0) or vector(0)", ""),), kind="stat"),
             Panel("Unreadable objects by resource", ((f"informer_quarantined_objects{SELECTED}", WHO),)),
             Panel("Objects", ((f"informer_objects{SELECTED}", WHO),)),
+            Panel("Optional kinds that are not installed", ((f"1 - (informer_installed{SELECTED} == 0)", WHO),)),
             Panel(
                 "Since contact",
                 ((f"informer_seconds_since_contact{SELECTED}", WHO),),

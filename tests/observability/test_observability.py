@@ -80,7 +80,7 @@ def test_the_page() -> None:
     """When the page of metrics is read, it should have each metric, with its type, its labels and its own words."""
     expected = {name: (kind, labels - COMMON - CONTROLLERS, words) for name, (kind, words, labels) in FAMILIES.items()}
     assert rows((DOCS / "metrics.md").read_text()) == expected
-    assert len(expected) == 25
+    assert len(expected) == 26
 
 
 def test_labels_of_informers() -> None:
