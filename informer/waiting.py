@@ -41,9 +41,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
     try:
         await asyncio.gather(*waits)
     finally:
-        for task in waits:
-            task.cancel()
-        await asyncio.gather(*waits, return_exceptions=True)
+        await _cancel(waits)
 
 
 async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -> None:
@@ -69,6 +67,29 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
         raise SyncError(f"{scope.sync_error_text()} (waited {timeout:g} s)") from scope.last_error
     if not cache.synced:
         raise SyncError(scope.sync_error_text()) from scope.last_error
+
+
+async def for_relist(scope: Scope[T], timeout: float) -> bool:
+    """List again. Returns False if that takes too long, or the server keeps refusing; the scope goes on trying then."""
+    assert scope.connection is not None
+    connection = scope.connection
+
+    def refused() -> bool:
+        status = getattr(connection.last_error, "status", 0)
+        return connection.failing and connection.failures >= _MAX_REFUSALS and status in {403, 404}
+
+    waits = [asyncio.create_task(scope.relist()), asyncio.create_task(scope.cache.wait(refused))]
+    try:
+        done, _ = await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        await _cancel(waits)
+    return waits[0] in done
+
+
+async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> Callable[[], bool]:

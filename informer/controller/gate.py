@@ -31,6 +31,8 @@ LATE_SECONDS = 30.0
 """Seconds after which controllers begin without a scope that they can do without."""
 LATE_FAILURES = 3
 """So many failed requests in a row have the same effect."""
+_RELIST_SECONDS = 30.0
+"""How long a new leader waits for lists of the newest state: 100,000 objects take 3 s."""
 _REMIND_SECONDS = 300.0
 _POLL_SECONDS = 5.0
 
@@ -67,6 +69,18 @@ class Gate:
                 self.remind()
                 return
             await asyncio.sleep(0.1)  # an informer that has ended fails at once
+
+    async def catch_up(self) -> None:
+        """List the newest state for a new leader: a standby may be behind, and its predecessor has just written."""
+        clock = asyncio.get_running_loop().time
+        begun = clock()
+
+        async def relist(scope: Scope[Any]) -> None:
+            if not await waiting.for_relist(scope, _RELIST_SECONDS):
+                text = "manager %s: leads, but could not list %s within %.0f s; going on with its cache, which may be behind"
+                _log.warning(text, self.name, scope.name, clock() - begun)
+
+        await waiting.for_each([scope for scope in self.scopes() if scope.cache.synced], relist)
 
     async def _handlers_synced(self) -> bool:
         try:

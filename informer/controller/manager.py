@@ -13,7 +13,6 @@ from typing import Any, Self
 
 from attrs import evolve
 
-from informer import waiting
 from informer._aio import plain
 from informer.client.api_client import find_api_client
 from informer.client.connection import connect
@@ -30,15 +29,12 @@ from informer.controller.writer import KindLookup, Writer
 from informer.factory import InformerFactory
 from informer.objects import KubeObject
 from informer.probes import liveness, readiness
-from informer.scope import Scope
 from informer.shared_informer import InformerOptions, SharedInformer
 
 _log = logging.getLogger("informer.controller")
 
 _BACKOFF = Backoff()
 
-_RELIST_SECONDS = 30.0
-"""How long a new leader waits for lists of the newest state: 100,000 objects take 3 s."""
 _CANCELLED_SECONDS = 5.0
 """How long runs that were cancelled may take to end before the process is ended."""
 _EVENT_SECONDS = 2.0
@@ -360,9 +356,7 @@ class Manager:
         await elector._stand_by(until=self._gate.wait, on_reconnect=self._end_backoffs)  # noqa: SLF001 - not for users
         async with elector.lead() as leadership:
             self._end_backoffs()
-            async with asyncio.TaskGroup() as tasks:  # a standby may be behind, and its predecessor has just written
-                for informer in self.factory.informers:
-                    tasks.create_task(self._relist(informer), name=f"newest {informer.name}")
+            await self._gate.catch_up()
             await self._work(leadership)
 
     def _end_backoffs(self) -> None:
@@ -371,15 +365,6 @@ class Manager:
             for scope in informer.scopes.values():
                 if scope.reflector is not None:
                     scope.reflector.retry_now()
-
-    async def _relist(self, informer: SharedInformer[Any]) -> None:
-        """Ask for the newest state, but not for ever: a leader that cannot list must not keep all controllers from working."""
-        try:
-            async with asyncio.timeout(_RELIST_SECONDS):
-                await waiting.for_each([one for one in informer.scopes.values() if one.cache.synced], Scope.relist)
-        except TimeoutError:
-            text = "manager %s: leads, but could not list %s within %g s; going on with its cache, which may be behind"
-            _log.warning(text, self.name, informer.name, _RELIST_SECONDS)
 
     async def _work(self, leadership: Leadership) -> None:
         """Run the controllers until the manager is stopped and their last run has ended."""

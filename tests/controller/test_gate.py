@@ -11,7 +11,7 @@ from informer import KubeObject, Resource, readiness
 from informer.controller import Context
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.managing import Calls, managing, named
-from tests.controller.operating import CONFIG_MAPS, WEBSITES
+from tests.controller.operating import CONFIG_MAPS, LEASES, WEBSITES
 
 MONITORS = Resource("monitoring.test", "v1", "monitors", kind="Monitor")
 TENANTS = Resource("example.test", "v1", "tenants", kind="Tenant", namespaced=False)
@@ -146,3 +146,17 @@ async def test_a_kind_that_is_not_installed(
         server.create(WEBSITES, named("a/new"))
         await asyncio.sleep(1)
         assert seen == [not optional]
+
+
+async def test_a_new_leader_has_lost_a_namespace(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a namespace was deleted with its RoleBinding, it should not keep a new leader waiting for half a minute."""
+    server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 15}})
+    runs = Calls()
+    async with managing(server.api_client(), elect=True) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, namespace=["a", "b"]), runs)
+        await asyncio.sleep(5)
+        server.delete(WEBSITES, "w", namespace="b")
+        server.forbid(WEBSITES, namespace="b")
+        await asyncio.sleep(25)
+        assert runs == ["a/w"]
+    assert f"could not list {WEBSITES} (ns=b)" in caplog.text

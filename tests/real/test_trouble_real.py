@@ -1,0 +1,113 @@
+"""Kinds that are not installed, forbidden namespaces and lost labels, on a whole cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+
+import pytest
+from attrs import evolve
+
+from informer import InformerFactory, Resource
+from tests.controller.managing import Calls, managing, named
+from tests.real.clusters import Cluster, may_read, wait_until
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+CRDS = Resource(
+    "apiextensions.k8s.io", "v1", "customresourcedefinitions", kind="CustomResourceDefinition", namespaced=False
+)
+CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
+FINALIZER = "example.test/clean-up"
+
+
+async def until(condition: Callable[[], object]) -> None:
+    async def ask() -> bool:
+        return bool(condition())
+
+    await wait_until(ask)
+
+
+async def test_an_optional_kind(core: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a CRD is installed and deleted, it should be followed with no other right than to read the kind; a 403 is no absence."""
+    monkeypatch.setattr("informer.client.optional.POLL_SECONDS", 1.5)
+    widgets, namespace = await core.widgets(), await core.namespace()
+    gadgets = evolve(widgets, plural="gadgets", kind="Gadget")
+    spec = (await core.get(CRDS, f"widgets.{widgets.group}"))["spec"] | {
+        "names": {"plural": "gadgets", "kind": "Gadget"}
+    }
+    async with InformerFactory(await core.api_client(kubeconfig=await core.account(may_read(gadgets)))) as factory:
+        informer = factory.informer(gadgets, optional=True)
+        forbidden = factory.informer(evolve(gadgets, plural="others"), optional=True)
+        await until(lambda: informer.health.synced and "403" in str(forbidden.health.last_error))
+        assert (informer.health.installed, forbidden.health.synced) == (False, False)
+        await core.install({"metadata": {"name": f"gadgets.{gadgets.group}"}, "spec": spec}, gadgets)
+        await core.create(gadgets, named(f"{namespace}/g"))
+        await until(lambda: informer.size == 1 and informer.health.installed)
+        await core.delete(CRDS, f"gadgets.{gadgets.group}")
+        await until(lambda: not informer.health.installed)
+        assert informer.size == 0
+
+
+async def test_a_version_is_no_longer_served(core: Cluster) -> None:
+    """When a CRD moves to another version, it should not pass for uninstalled: its objects still exist."""
+    widgets = await core.widgets()
+    await core.create(widgets, named(f"{await core.namespace()}/w"))
+    await core.discovered(widgets)
+    async with InformerFactory(await core.api_client()) as factory:
+        informer, name = factory.informer(widgets, optional=True), f"widgets.{widgets.group}"
+        await until(lambda: informer.size)
+        (old,) = (await core.get(CRDS, name))["spec"]["versions"]
+        await core.patch(
+            CRDS, name, {"spec": {"versions": [old | {"served": False}, old | {"name": "v2", "storage": False}]}}
+        )
+        await until(lambda: "only as v2" in str(informer.health.last_error))
+        assert (informer.size, informer.health.installed) == (1, True)
+
+
+async def test_a_forbidden_namespace(core: Cluster) -> None:
+    """When the RoleBinding of one namespace is late, it should hold up only that namespace."""
+    early, late, runs = await core.namespace(), await core.namespace(), Calls()
+    kubeconfig = await core.account()
+    user = await core.kubectl(f"--kubeconfig={kubeconfig}", "auth", "whoami", "-o=jsonpath={.status.userInfo.username}")
+
+    async def allow(namespace: str) -> None:
+        await core.create(CONFIG_MAPS, named(f"{namespace}/c"))
+        await core.kubectl("-n", namespace, "create", "role", "read", "--verb=list,watch", "--resource=configmaps")
+        await core.kubectl("-n", namespace, "create", "rolebinding", "read", "--role=read", f"--user={user}")
+
+    await allow(early)
+    async with managing(nullcontext(await core.api_client(kubeconfig=kubeconfig))) as manager:
+        informer = manager.factory.informer(CONFIG_MAPS, namespace=[early, late])
+        manager.controller(informer, runs)
+        await until(lambda: f"{early}/c" in runs)
+        assert not informer.health.namespaces[late].synced
+        await allow(late)
+        await until(lambda: f"{late}/c" in runs)
+
+
+async def test_a_lost_label(core: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """When an object loses its label, it should get a warning; with the option it should be finalized, after a restart too."""
+    namespace, finalized = await core.namespace(), Calls()
+    role = may_read(CONFIG_MAPS) | {"verbs": ["list", "watch", "patch"]}
+    api = await core.api_client(kubeconfig=await core.account(role))
+
+    async def operate(name: str, *, unselected: bool) -> None:
+        runs = Calls()
+        await core.create(CONFIG_MAPS, named(f"{namespace}/{name}", labels={"ours": "yes"}))
+        async with managing(nullcontext(api)) as manager:
+            informer = manager.factory.informer(CONFIG_MAPS, namespace=namespace, label_selector="ours")
+            manager.controller(informer, runs).finalizer(FINALIZER, finalized, unselected=unselected)
+            await until(lambda: runs)
+            await core.patch(CONFIG_MAPS, name, {"metadata": {"labels": None}}, namespace=namespace)
+            await until(lambda: not informer.size and "unselected=True" in caplog.text)
+            assert not finalized
+            if unselected:
+                await core.kubectl(
+                    "-n", namespace, "delete", "configmap", "before", "after"
+                )  # waits until they are gone
+
+    await operate("before", unselected=False)
+    await operate("after", unselected=True)
+    assert {*finalized} == {f"{namespace}/before", f"{namespace}/after"}
+    assert caplog.text.count("unselected=True") == 1
