@@ -13,7 +13,8 @@ CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 async def reconcile(website: KubeObject, context: Context) -> None:
     spec = website["spec"]
     config = f"server_name {spec['domain']}; refresh {spec.get('refresh', '10m')};"
-    await context.apply(CONFIG_MAPS, {"metadata": {"name": f"{website.name}-site"}, "data": {"site.conf": config}})
+    body = {"metadata": {"name": f"{website.name}-site"}, "data": {"site.conf": config}}
+    await context.apply(CONFIG_MAPS, body, adopt=False)
     await context.patch_status({"domain": spec["domain"]}, Condition("Ready", True, "Published"))
 
 
