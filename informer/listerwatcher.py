@@ -15,15 +15,13 @@ from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 from attrs import field, frozen
 from msgspec import Struct
 
+from informer import timeouts
 from informer._aio import TimeSlice
 from informer.objects import describe_value
 from informer.problems import QuarantinedObject
 from informer.resource import Resource
 
 T_co = TypeVar("T_co", covariant=True)
-
-WATCH_GRACE = 30.0
-"""Seconds a watch may last beyond its `timeoutSeconds` before it counts as dead."""
 
 
 class Item(Struct, Generic[T_co], gc=False, frozen=True):
@@ -119,16 +117,22 @@ class ListOptions:
         resource_version: None or `""` for the newest state, `"0"` for any state at hand, else for one not older.
         limit: page size; None asks for everything at once.
         continue_token: the next page; never sent together with a resource version (the server refuses that).
+        request_timeout: seconds that the server may take for the whole page.
     """
 
     resource_version: str | None = None
     limit: int | None = field(default=500)
     continue_token: str = ""
+    request_timeout: float = timeouts.REQUEST
 
     @limit.validator
     def _positive(self, _: object, value: int | None) -> None:
         if value is not None and value < 1:
             raise ValueError(f"limit is {value}; it must be at least 1, or None for no limit")
+
+
+def _ignore() -> None:
+    pass
 
 
 @frozen(kw_only=True)
@@ -139,11 +143,16 @@ class WatchOptions:
         resource_version: where to begin; what happened up to it is known.
         timeout: seconds after which the server is asked to end the stream (`timeoutSeconds`).
         send_initial_events: a streaming list: all objects first, then the marked bookmark, then changes (KEP-3157).
+        request_timeout: seconds until the watch must be open.
+        on_activity: for the source to call when events have arrived. It shows that the stream is alive even if a filter
+            lets none of them through.
     """
 
     resource_version: str
-    timeout: float = 300.0
+    timeout: float = timeouts.WATCH
     send_initial_events: bool = False
+    request_timeout: float = timeouts.REQUEST
+    on_activity: Callable[[], None] = field(default=_ignore, eq=False, repr=False)
 
 
 class ListerWatcher(Protocol[T_co]):

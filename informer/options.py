@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 from attrs import field, frozen
 
+from informer import timeouts
 from informer.cache.handlers import require_takes
 from informer.health import Health
 
@@ -31,6 +32,8 @@ class InformerOptions:
         registry: where metrics go; None for no metrics.
         relist_period: seconds after which the server is listed again, give or take a tenth; None for never. Handlers
             get only what differs. Nothing else finds an event that was lost on the way.
+        request_timeout: seconds that the server may take for a page of a list, or to open a watch. The 60 s and 10 s
+            of `initial_list` grow in proportion.
         watch_timeout: seconds after which the server is asked to end a watch, at random up to twice as long. A watch
             that does not end is given up 30 s later, or sooner if the server's regular bookmarks stop.
         max_bad: a LIST with more bad objects than this is refused; None for no limit. For the informers of a factory; a
@@ -48,7 +51,8 @@ class InformerOptions:
     max_backlog: int = 10_000
     registry: CollectorRegistry | None = None
     relist_period: float | None = None
-    watch_timeout: float = 300.0
+    request_timeout: float = timeouts.REQUEST
+    watch_timeout: float = timeouts.WATCH
     max_bad: int | None = None
     on_unhealthy: Callable[[Health], object] | None = None
     unhealthy_after: float = 600.0
@@ -61,7 +65,7 @@ class InformerOptions:
             period = getattr(self, name)
             if period is not None and not 1.0 <= period < math.inf:
                 raise ValueError(f"{name} is {period!r}; it must be at least 1 s, or None for never")
-        for name in ("watch_timeout", "unhealthy_after"):
+        for name in ("request_timeout", "watch_timeout", "unhealthy_after"):
             seconds = getattr(self, name)
             if not 1.0 <= seconds < math.inf:
                 raise ValueError(f"{name} is {seconds!r}; it must be at least 1 s")

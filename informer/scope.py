@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from attrs import frozen
 
-from informer import metrics
+from informer import metrics, timeouts
 from informer._aio import BackgroundTasks, call_back
 from informer.cache.reflector import Reflector, describe
 from informer.cache.store import Cache
 from informer.health import NOT_INSTALLED, ConnectionStatus, Health, state_of
-from informer.listerwatcher import WATCH_GRACE, ListerWatcher
+from informer.listerwatcher import ListerWatcher
 from informer.options import InformerOptions
 from informer.problems import excerpt
 from informer.resource import Resource
@@ -63,7 +63,7 @@ class Scope(Generic[T]):
         options, cache = self.options, self.cache
         self.connection = ConnectionStatus(
             clock=asyncio.get_running_loop().time,
-            deadline=2 * options.watch_timeout + WATCH_GRACE,
+            deadline=timeouts.longest_watch(options.watch_timeout),
             on_failure=cache.wake,
         )
         cache.recorder = metrics.observe(options.registry, self, str(self.source.resource), options.name)
@@ -74,6 +74,7 @@ class Scope(Generic[T]):
             recorder=cache.recorder,
             initial_list=options.initial_list,
             consistent_first_list=options.consistent_first_list,
+            request_timeout=options.request_timeout,
             watch_timeout=options.watch_timeout,
             relist_period=options.relist_period,
             name=self.name,

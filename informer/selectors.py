@@ -49,8 +49,13 @@ def compile_field_selector(text: str, /) -> FieldMatcher:
     Raises:
         ValueError: The text is no field selector; names the text and the term.
     """
-    tests = tuple(_field_test(text, term) for term in re.findall(r"(?:\\.|[^,\\]|\\\Z)+", text, re.DOTALL))
+    tests = tuple(_field_test(text, term) for term in field_terms(text))
     return lambda obj: all(test(obj) for test in tests)
+
+
+def field_terms(text: str) -> list[str]:
+    """Split a field selector at its commas."""
+    return re.findall(r"(?:\\.|[^,\\]|\\\Z)+", text, re.DOTALL)
 
 
 def require_selector(name: str, value: object) -> str:

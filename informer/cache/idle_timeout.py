@@ -8,8 +8,7 @@ import math
 from types import TracebackType
 from typing import Self
 
-BOOKMARKS = 3
-"""So many bookmarks at a steady pace are needed before any can be missed, and so many missed in a row end the watch."""
+from informer.timeouts import MISSED_BOOKMARKS
 
 
 class IdleTimeout:
@@ -39,6 +38,7 @@ class IdleTimeout:
 
     async def __aenter__(self) -> Self:
         await self._timeout.__aenter__()
+        self.heard()
         return self
 
     async def __aexit__(
@@ -53,16 +53,20 @@ class IdleTimeout:
             return True
         return False
 
+    def heard(self) -> None:
+        """Note that something has just come."""
+        self.last_heard = self._loop.time()
+
     def bookmark(self) -> None:
         """Learn the pace of the bookmarks: one has just come."""
         times = self._bookmarks
         times.append(self._loop.time())
-        if len(times) > BOOKMARKS:
+        if len(times) > MISSED_BOOKMARKS:
             del times[0]
-        if len(times) == BOOKMARKS:
+        if len(times) == MISSED_BOOKMARKS:
             paces = [later - earlier for earlier, later in itertools.pairwise(times)]
             if min(paces) >= 1.0 and max(paces) <= 2 * min(paces):
-                self.allow((BOOKMARKS + 0.5) * max(paces))
+                self.allow((MISSED_BOOKMARKS + 0.5) * max(paces))
 
     def allow(self, seconds: float | None) -> None:
         """Set the limit, in seconds; None for any silence."""

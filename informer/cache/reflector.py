@@ -15,8 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Generic, Literal, Protocol, TypeVar
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
+from informer import timeouts
 from informer._aio import TimeSlice
 from informer.cache.backoff import Backoff, Limiter
 from informer.cache.idle_timeout import IdleTimeout
@@ -56,8 +57,6 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 BUGS = (AttributeError, NameError, TypeError)
 """Errors that no server and no network causes. They end the informer: another attempt would hide them for ever."""
-STREAM_SILENCE_SECONDS = {"list": 60.0, "stream": 60.0, "auto": 10.0}
-"""Seconds of silence after which a streaming list is given up, by `initial_list`: it will never be marked complete."""
 EMPTY_PAGES = 100
 """So many empty pages end a LIST: a few are legal, but each costs a request."""
 RELIST_RETRY_SECONDS = 60.0
@@ -124,6 +123,7 @@ class Reflector(Generic[T]):
         backoff: delays after failures.
         limiter: the bound on requests, whatever else goes wrong.
         rng: a float in [0, 1).
+        request_timeout: seconds for a page, or until a watch is open.
         watch_timeout: seconds; each watch lasts for this to twice as long, so that a fleet does not come back in step.
         relist_period: seconds between two complete lists, give or take 10 %; None for no such lists.
         name: for log lines and errors; the resource by default.
@@ -141,7 +141,8 @@ class Reflector(Generic[T]):
         backoff: Backoff | None = None,
         limiter: Limiter | None = None,
         rng: Callable[[], float] = random.random,
-        watch_timeout: float = 300.0,
+        request_timeout: float = timeouts.REQUEST,
+        watch_timeout: float = timeouts.WATCH,
         relist_period: float | None = None,
         name: str = "",
     ) -> None:
@@ -152,9 +153,10 @@ class Reflector(Generic[T]):
         self._backoff = Backoff(rng=rng) if backoff is None else backoff
         self._limiter = Limiter() if limiter is None else limiter
         self._rng = rng
+        self._request_timeout = request_timeout
         self._watch_timeout = watch_timeout
         self._relist_period = relist_period
-        self._stream_silence = STREAM_SILENCE_SECONDS[initial_list]
+        self._stream_silence = timeouts.stream_silence(initial_list, request_timeout)
         self._state = ReflectorState(
             name or str(source.resource),
             StreamingLists(enabled=initial_list != "list"),
@@ -366,7 +368,7 @@ class Reflector(Generic[T]):
 
         while True:
             try:
-                page = await list_each(self._source, options, add)
+                page = await list_each(self._source, evolve(options, request_timeout=self._request_timeout), add)
             except ApiError as error:
                 if error.expired and options.continue_token and options.limit is not None:
                     raise _TokenExpiredError(str(error)) from error
@@ -390,7 +392,7 @@ class Reflector(Generic[T]):
             self._recovered()
 
     async def _check_version(self) -> None:
-        page = await self._source.list(ListOptions(resource_version="", limit=1))
+        page = await self._source.list(ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout))
         self._state.on_version(page.resource_version, asyncio.get_running_loop().time())
         if not self._state.overdue:
             self._connection.confirmed()
@@ -398,13 +400,15 @@ class Reflector(Generic[T]):
     # ------------------------------------------------------------------ WATCH, and streaming lists
 
     async def _watch(self, *, stream: bool) -> None:
-        state = self._state
+        state, idle = self._state, IdleTimeout()
         options = WatchOptions(
             resource_version="" if stream and state.require_latest else state.version,
             timeout=self._watch_timeout * (1 + self._rng()),
             send_initial_events=stream,
+            request_timeout=self._request_timeout,
+            on_activity=idle.heard,
         )
-        async with self._source.watch(options) as events, IdleTimeout() as idle:
+        async with self._source.watch(options) as events, idle:
             watch = Watch(state.version, asyncio.get_running_loop().time(), heard=stream)
             if stream:
                 state.streams.on_opened()
@@ -422,10 +426,10 @@ class Reflector(Generic[T]):
 
     async def _stream_list(self, events: AsyncIterator[Event[T]], idle: IdleTimeout) -> tuple[PendingList[T], str]:
         """Read a streaming list until the bookmark that marks it complete."""
-        pending, time_slice, clock = self._store.collect(), TimeSlice(), asyncio.get_running_loop().time
+        pending, time_slice = self._store.collect(), TimeSlice()
         idle.allow(self._stream_silence)
         async for event in events:
-            idle.last_heard = clock()
+            idle.heard()
             if time_slice.expired():
                 await time_slice.yield_to_loop()
             if isinstance(event, Deleted):

@@ -8,6 +8,7 @@ from typing import Any
 
 from attrs import define, field, frozen
 
+from informer import timeouts
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
 from informer.client.transport import status_error
@@ -15,7 +16,6 @@ from informer.codec import raw_json
 from informer.errors import ApiError
 from informer.resource import Resource
 
-_SECONDS = 30.0
 _AT_ONCE = 10
 _CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
@@ -135,7 +135,7 @@ async def document(api: CallsApi, path: str) -> Mapping[str, Any]:
     Raises:
         ApiError: it was refused, or is not a JSON object.
     """
-    body = await request(api, "GET", path, timeout=_SECONDS)
+    body = await request(api, "GET", path, timeout=timeouts.ONE_OBJECT)
     try:
         found = raw_json.decode_json(body)
     except ValueError:

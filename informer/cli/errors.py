@@ -30,7 +30,8 @@ def explain(error: ApiError, server: str) -> str:
         case 429 | 503:
             return f"{answer}; the server is busy or starting: try again in a minute"
     if error.reason in {"ConnectionError", "Timeout"}:
-        return f"cannot reach {server}: {one_line(error)}; check the server's address, the network, and --context"
+        cause = one_line(error).replace("request_timeout", "--request-timeout")
+        return f"cannot reach {server}: {cause}; check the server's address, the network, and --context"
     if error.reason == "UnreadableAnswer":
         return f"{one_line(error)}; is {server} really a Kubernetes API server, and no proxy or login page?"
     return answer

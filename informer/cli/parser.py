@@ -7,6 +7,7 @@ import sys
 from importlib.metadata import version
 from typing import NoReturn
 
+from informer import timeouts
 from informer.cli.checks import KINDS, parse_check
 from informer.resource import require_namespace
 
@@ -108,6 +109,13 @@ def _target(command: argparse.ArgumentParser) -> None:
         "--kubeconfig", metavar="FILE", help="default: KUBECONFIG, ~/.kube/config, or the pod's account"
     )
     command.add_argument("--context", help="of the kubeconfig; default: its current one")
+    command.add_argument(
+        "--request-timeout",
+        type=float,
+        default=timeouts.REQUEST,
+        metavar="N",
+        help="seconds for a page of a list, or to open a watch (default: %(default)g)",
+    )
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
@@ -135,4 +143,6 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         value = getattr(options, name, None)
         if value is not None and not 0 <= value < float("inf"):
             whole.error(f"--{name} must be a number of seconds, not {value}")
+    if not 1 <= getattr(options, "request_timeout", 1) < float("inf"):
+        whole.error(f"--request-timeout must be at least 1 second, not {options.request_timeout}")
     return options

@@ -43,7 +43,7 @@ async def _scan(options: argparse.Namespace, target: Target) -> int:
         unseen.look_into(obj.raw)
         return ()
 
-    report = await scan(target.source, checks=[*target.checks, look])
+    report = await scan(target.source, checks=[*target.checks, look], request_timeout=options.request_timeout)
     by = _checked_by(options)
     _print(
         options, target, render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by), report
@@ -56,7 +56,7 @@ async def _scan(options: argparse.Namespace, target: Target) -> int:
 
 
 async def _name_unreadable(options: argparse.Namespace, target: Target, error: ApiError) -> int:
-    search = Search(target.api, target.resource, target.namespace)
+    search = Search(target.api, target.resource, target.namespace, options.request_timeout)
     await search.run(error)
     found = [one for _, one in sorted(search.found.items())]
     if not found:
@@ -81,7 +81,7 @@ def _print(
         target.announce()
         print(*table, sep="\n")
         return
-    context, server = target.api.context, target.api.configuration.host
+    context, server = target.api.context, str(target.api.configuration.host)
     found = render.as_dict(report, target.resource, target.namespace, context=context, server=server) | members
     print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
 

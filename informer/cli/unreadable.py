@@ -68,6 +68,7 @@ class Search:
     _api: CallsApi
     _resource: Resource
     _namespace: str | None
+    _request_timeout: float
     found: dict[str, Unreadable] = Factory(dict)
     unfinished: str = ""
     _reads: int = 0
@@ -133,7 +134,7 @@ class Search:
         path = self._resource.path(namespace, name)
         self._count_read()
         try:
-            await request(self._api, "GET", path, timeout=MAX_SECONDS)
+            await request(self._api, "GET", path, timeout=self._request_timeout)
         except ApiError as error:
             if error.status == 404:  # deleted meanwhile
                 return
@@ -183,10 +184,11 @@ class Search:
 
     async def _list(self, resource: Resource, token: str, limit: int) -> Page[KubeObject]:
         source = ApiListerWatcher(self._api, resource, namespace=self._namespace, metadata_only=True)
+        options = ListOptions(limit=limit, continue_token=token, request_timeout=self._request_timeout)
         while True:
             self._count_read()
             try:
-                return await source.list(ListOptions(limit=limit, continue_token=token))
+                return await source.list(options)
             except ApiError as error:
                 # For its first half minute the watch cache stands still, and takes each token for one of the future.
                 busy = error.status == 429 and not storage_errors.is_storage_error(error)

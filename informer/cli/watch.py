@@ -22,6 +22,7 @@ from informer.degraded.quarantine import Quarantine, QuarantineChange, Transitio
 from informer.errors import ApiError, SyncError
 from informer.health import Health
 from informer.objects import KubeObject
+from informer.options import InformerOptions
 from informer.problems import QuarantinedObject, excerpt
 from informer.shared_informer import SharedInformer
 
@@ -35,14 +36,14 @@ async def run(options: argparse.Namespace) -> int:
         CommandError: it could not look, and waiting does not help.
     """
     async with open_target(options, verb="watch") as target:
-        return await _follow(target, options.seconds)
+        return await _follow(target, options.seconds, InformerOptions(request_timeout=options.request_timeout))
 
 
-async def _follow(target: Target, seconds: float | None) -> int:
+async def _follow(target: Target, seconds: float | None, options: InformerOptions) -> int:
     quarantine = Quarantine()
     lines = Lines(render.Style.of(sys.stdout))
     watched = DegradedListerWatcher(target.source, checks=target.checks, quarantine=quarantine)
-    async with SharedInformer(watched) as informer:
+    async with SharedInformer(watched, options=options) as informer:
         try:
             async with asyncio.timeout(seconds):
                 with quarantine.subscribe(lines.transition):

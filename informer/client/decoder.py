@@ -9,7 +9,6 @@ from typing import TypeVar
 
 from attrs import frozen
 
-from informer.client.shard import Shard
 from informer.codec import metadata, raw_json
 from informer.errors import ItemTooLargeError
 from informer.listerwatcher import Item, Withheld
@@ -40,13 +39,11 @@ class ItemDecoder:
         resource: what the items are.
         max_object_bytes: the largest that is accepted.
         managed_fields: whether objects keep their `metadata.managedFields`.
-        shard: the part of all objects that is wanted; None for all.
     """
 
     resource: Resource
     max_object_bytes: int
     managed_fields: bool = True
-    shard: Shard | None = None
 
     def decode(self, raw: bytes) -> Item[KubeObject] | Withheld | None:
         """Return a good object, one withheld for its text, or None for one without a usable key."""

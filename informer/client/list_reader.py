@@ -16,7 +16,7 @@ from informer.client import transport
 from informer.client.decoder import ItemDecoder, call_aside
 from informer.codec import brackets, raw_json
 from informer.errors import ApiError
-from informer.listerwatcher import Item, OnItem, Page, Withheld
+from informer.listerwatcher import OnItem, Page
 from informer.objects import KubeObject
 
 _log = logging.getLogger("informer.api")
@@ -44,9 +44,15 @@ class ListReader:
         read: returns the next bytes of it, and none at its end.
         decoder: makes the items.
         on_item: gets each of them, before it is known whether the rest of the answer can be read.
+
+    Attributes:
+        kind: that of the list, once it is read.
+        last_item: the text of its last item.
     """
 
     def __init__(self, read: Callable[[], Awaitable[bytes]], decoder: ItemDecoder, on_item: OnItem[KubeObject]) -> None:
+        self.kind = ""
+        self.last_item = b""
         self._read = read
         self._decoder = decoder
         self._on_item = on_item
@@ -75,6 +81,7 @@ class ListReader:
         except raw_json.WireError as error:
             raise self._unreadable(f"{error}") from None
         self._require_list(body)
+        self.kind = body.kind
         if not head:  # no API server writes so
             for raw in body.items or ():
                 await self._add(bytes(raw))
@@ -135,7 +142,8 @@ class ListReader:
             else:
                 del buffer[: end + gap]
                 start = cuts = 0
-                self._hand_on(item)
+                self._count += 1
+                self._on_item(item)
 
     async def _end_of_item(self) -> int:
         scanner = brackets.Scanner()
@@ -149,22 +157,18 @@ class ListReader:
                 await self._time_slice.yield_to_loop()
 
     async def _add(self, raw: bytes) -> None:
+        self.last_item = raw
         if self._time_slice.expired():
             await self._time_slice.yield_to_loop()
         item = self._decoder.decode_fast(raw) or await call_aside(self._decoder.decode_tolerant, raw)
         if item is not None:
-            self._hand_on(item)
+            self._count += 1
+            self._on_item(item)
             return
         if self._unidentifiable < _LOGGED_ITEMS:
             index = self._count + self._unidentifiable
             _log.error("%s: unidentifiable item at index %d: it has no usable key", self._decoder.resource, index)
         self._unidentifiable += 1
-
-    def _hand_on(self, item: Item[KubeObject] | Withheld) -> None:
-        self._count += 1
-        shard = self._decoder.shard
-        if shard is None or shard.has(item.uid):
-            self._on_item(item)
 
     async def _more(self) -> bool:
         """Read on; False at the end of the answer."""

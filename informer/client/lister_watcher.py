@@ -16,16 +16,17 @@ from typing import Any, Protocol
 
 from attrs import evolve
 
+from informer import timeouts
 from informer._aio import TimeSlice
 from informer.client import credentials, decoder, transport
 from informer.client.api_client import find_api_client
 from informer.client.decoder import ItemDecoder, has_usable_key
 from informer.client.list_reader import ListReader
+from informer.client.selection import KindFilter, Selection
 from informer.client.shard import Shard, require_shard
 from informer.codec import metadata, raw_json
 from informer.errors import ApiError, StreamBrokenError
 from informer.listerwatcher import (
-    WATCH_GRACE,
     Bookmark,
     Deleted,
     Event,
@@ -40,13 +41,6 @@ from informer.resource import Resource, require_resource
 from informer.selectors import compile_label_selector, require_selector
 
 _log = logging.getLogger("informer.api")
-
-LIST_TIMEOUT = 120.0
-"""Seconds for a whole page."""
-LIST_FIRST_BYTE = 65.0
-"""Seconds until the answer begins; the API server's own limit for a LIST is 60."""
-WATCH_FIRST_BYTE = 30.0
-"""Seconds until a watch is open."""
 
 _JSON = "application/json"
 # Ask for `as=PartialObjectMetadataList`, and a server sends the items of a list so.
@@ -66,7 +60,8 @@ class ApiListerWatcher:
     """A `ListerWatcher[KubeObject]` over an `ApiClient`, kubernetes-asyncio's or the official package's.
 
     Items are split without decoding them. One whose bytes are no JSON text but whose key can be read is withheld; its
-    neighbours are not affected.
+    neighbours are not affected. Objects outside the namespace, the label selector or a field selector for names are left
+    out even if the server sends them, as are events about another kind.
 
     Args:
         api_client: the caller's client, of `kubernetes_asyncio` or of `kubernetes.aio`, or an API object such as `CoreV1Api`; it
@@ -122,7 +117,11 @@ class ApiListerWatcher:
         self._max_object_bytes = max_object_bytes
         self._on_unauthorized = on_unauthorized
         self._logged_refresh_error = ""
-        self._decoder = ItemDecoder(resource, max_object_bytes, managed_fields, shard)
+        self._decoder = ItemDecoder(resource, max_object_bytes, managed_fields)
+        self._shard = shard
+        self._kinds = KindFilter(resource)
+        selection = Selection(resource, namespace or "", label_selector, field_selector, shard)
+        self._selection = selection if namespace or self._selectors else None
 
     @property
     def resource(self) -> Resource:
@@ -140,7 +139,7 @@ class ApiListerWatcher:
     @property
     def shard(self) -> Shard | None:
         """The part of all objects that is listed and watched; None for all."""
-        return self._decoder.shard
+        return self._shard
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
         """True when an object with that namespace, labels and uid is listed, None when only the server can tell."""
@@ -182,10 +181,15 @@ class ApiListerWatcher:
         elif options.resource_version is not None:
             query["resourceVersion"] = options.resource_version
         headers = {"Accept": _METADATA_ONLY.format("PartialObjectMetadataList") if self._metadata_only else _JSON}
+        if self._selection is not None:
+            on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
-        async with self._get("list", query, first_byte=LIST_FIRST_BYTE, headers=headers) as response:
-            body = transport.Body(response, f"list {self._resource}", seconds=LIST_TIMEOUT, since=began)
-            return await ListReader(body.read, self._decoder, on_item).read()
+        async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
+            body = transport.Body(response, f"list {self._resource}", seconds=options.request_timeout, since=began)
+            reader = ListReader(body.read, self._decoder, on_item)
+            page = await reader.read()
+        self._kinds.on_list(reader.kind, reader.last_item)
+        return page
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[KubeObject]]]:
         """An open stream of changes after `options.resource_version`.
@@ -209,33 +213,38 @@ class ApiListerWatcher:
         # No compression: a compressing hop holds back small events until its buffer is full.
         accept = _METADATA_ONLY.format("PartialObjectMetadata") if self._metadata_only else _JSON
         headers = {"Accept": accept, "Accept-Encoding": "identity"}
-        async with self._get("watch", query, first_byte=WATCH_FIRST_BYTE, headers=headers) as response:
-            with transport.deadline(response, options.timeout + WATCH_GRACE, f"watch {self._resource}"):
-                async with aclosing(self._events(response)) as events:
+        async with self._get("watch", query, first_byte=options.request_timeout, headers=headers) as response:
+            with transport.deadline(response, options.timeout + timeouts.WATCH_GRACE, f"watch {self._resource}"):
+                async with aclosing(self._events(response, options.on_activity)) as events:
                     try:
                         yield events
                     except ApiError as error:
                         _clear_frames(error)
                         raise
 
-    async def _events(self, response: Any) -> AsyncGenerator[Event[KubeObject], None]:
+    async def _events(self, response: Any, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
         lines = transport.Lines(response, self._max_object_bytes, f"watch {self._resource}")
-        decode_fast, shard, time_slice = self._decoder.decode_fast, self._decoder.shard, TimeSlice()
-        batching = transport.Batching(response)
+        decode_fast, shard, time_slice = self._decoder.decode_fast, self._shard, TimeSlice()
+        batching, kinds, selection = transport.Batching(response), self._kinds, self._selection
         while await lines.more():
+            before = lines.delivered
             for data, start, end in lines:
                 if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
                     continue
                 raw = raw_json.split_event_fast(data, start, end)
+                if raw is not None and not raw.startswith(kinds.opening) and not kinds.accepts(raw):
+                    continue
                 event: Event[KubeObject] | None = None if raw is None else decode_fast(raw)
                 if event is None:
                     event = await self._unusual(data[start:end], lines, response)
                 if event is None:
                     continue
-                if shard is None or isinstance(event, Bookmark) or shard.has(event.uid):
+                if selection is None or (event := selection.filter_event(event)) is not None:
                     yield event
+            if lines.delivered > before:  # empty lines may be a proxy's own
+                on_activity()
             batching.note(lines.delivered)
-            if time_slice.expired():  # a stream may bring nothing but other shards' objects, which go no further
+            if time_slice.expired():  # a stream may bring nothing but objects that go no further
                 await time_slice.yield_to_loop()
         rest = lines.fragment
         if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):
@@ -260,6 +269,8 @@ class ApiListerWatcher:
 
     def _event(self, kind: str, raw: bytes) -> Event[KubeObject] | None:
         match kind:
+            case "ADDED" | "MODIFIED" | "DELETED" if not self._kinds.accepts(raw):
+                return None
             case "ADDED" | "MODIFIED":
                 found = self._decoder.decode(raw)
                 if found is not None:
@@ -277,7 +288,7 @@ class ApiListerWatcher:
             case "BOOKMARK":
                 return self._bookmark(raw)
             case "ERROR":
-                status = raw_json.read_status(raw)
+                status = raw_json.read_status(raw, expected=True)
                 if status is None:
                     raise ApiError(f"watch {self._resource}: an ERROR event without a Status", status=500)
                 raise transport.from_status(f"watch {self._resource}", status, sensitive=self._resource.sensitive)
@@ -331,6 +342,8 @@ class ApiListerWatcher:
         except ApiError as error:
             if error.status == 401:
                 await self._refresh_credentials(what, token)
+            elif type(error.__cause__) is TimeoutError:
+                error.message += "; if the server or a proxy needs longer, raise request_timeout"
             raise
         finally:
             del token  # or it would be a local variable of the error's traceback

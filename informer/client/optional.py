@@ -10,6 +10,7 @@ from typing import Any
 
 from attrs import evolve
 
+from informer import timeouts
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.single_request import request
 from informer.codec import raw_json
@@ -24,7 +25,6 @@ _log = logging.getLogger("informer.api")
 
 POLL_SECONDS = 15.0
 """Seconds between two requests for a kind that is not installed."""
-_DISCOVERY_SECONDS = 30.0
 
 
 class OptionalListerWatcher:
@@ -64,7 +64,7 @@ class OptionalListerWatcher:
         """Open a watch, or poll in its place."""
         async with AsyncExitStack() as stack:
             if options.resource_version == NOT_INSTALLED:
-                await self._expire_if_installed()
+                await self._expire_if_installed(options)
             else:
                 try:
                     events = await stack.enter_async_context(self._source.watch(options))
@@ -83,11 +83,11 @@ class OptionalListerWatcher:
             yield Bookmark(NOT_INSTALLED, initial_events_end=True)
         while True:
             await asyncio.sleep(POLL_SECONDS)
-            await self._expire_if_installed()
+            await self._expire_if_installed(options)
             yield Bookmark(NOT_INSTALLED)
 
-    async def _expire_if_installed(self) -> None:
-        page = await self.list(ListOptions(resource_version="", limit=1))
+    async def _expire_if_installed(self, options: WatchOptions) -> None:
+        page = await self.list(ListOptions(resource_version="", limit=1, request_timeout=options.request_timeout))
         if page.resource_version != NOT_INSTALLED:
             raise ApiError(f"{self.resource} was installed", status=410)
 
@@ -124,7 +124,7 @@ class OptionalListerWatcher:
 async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
     """Return the versions in which the server has the kind; raises ApiError if it is not ready to tell."""
     try:
-        await request(api, "GET", "/readyz", timeout=_DISCOVERY_SECONDS)
+        await request(api, "GET", "/readyz", timeout=timeouts.ONE_OBJECT)
     except ApiError as error:
         if error.status not in {403, 404}:  # a gateway may hide this path
             raise
@@ -138,7 +138,7 @@ async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
 
 
 async def _discover(api: CallsApi, path: str, member: str) -> Sequence[Mapping[str, Any]]:
-    body = await request(api, "GET", path, timeout=_DISCOVERY_SECONDS)
+    body = await request(api, "GET", path, timeout=timeouts.ONE_OBJECT)
     try:
         return _entries(raw_json.decode_json(body), member)
     except ValueError:

@@ -15,16 +15,14 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from email.utils import parsedate_to_datetime
 from typing import Any
 
+from informer import timeouts
 from informer.client import api_client
 from informer.client.redirects import RedirectedError
 from informer.codec import raw_json
 from informer.errors import AnswerTooLargeError, ApiError, ItemTooLargeError
 
-CONNECT_TIMEOUT = 10.0
-"""Seconds for a free connection of the client's pool and for the TCP and TLS handshakes, together."""
 ERROR_BYTES = 64 << 10
 """How much of an error body is read."""
-_ERROR_SECONDS = 5.0
 _MESSAGE_CHARACTERS = 1000
 # Bytes of a stream taken at a time. All that has arrived may be megabytes, which to copy would hold the loop.
 _BATCH = 64 << 10
@@ -52,7 +50,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
         yield
     except aiohttp.ServerTimeoutError as error:
         hint = "each open watch holds one of the client's connections, see connection_pool_maxsize"
-        message = f"{what}: no connection within {CONNECT_TIMEOUT:g} s ({hint}): {_describe(error)}"
+        message = f"{what}: no connection within {timeouts.CONNECT:g} s ({hint}): {_describe(error)}"
         raise ApiError(message, reason="Timeout") from error
     except TimeoutError as error:
         raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
@@ -96,7 +94,7 @@ async def get(
     """
     import aiohttp  # noqa: PLC0415 - see the module's docstring
 
-    limits = aiohttp.ClientTimeout(total=None, connect=CONNECT_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
+    limits = aiohttp.ClientTimeout(total=None, connect=timeouts.CONNECT, sock_connect=timeouts.CONNECT)
     headers = {"Accept": "application/json", **headers}
     with errors_as_api_error(what, first_byte):
         async with asyncio.timeout(first_byte):
@@ -269,7 +267,7 @@ class Lines:
         """The line just handed out and what follows it, bounded in size and time: for a body that holds no events."""
         body = bytearray(b"\n".join((line, self.fragment)))
         try:
-            async with asyncio.timeout(_ERROR_SECONDS):
+            async with asyncio.timeout(timeouts.ERROR_BODY):
                 while len(body) < ERROR_BYTES and (chunk := await self._read()):
                     body += chunk
         except (TimeoutError, ApiError):
@@ -366,7 +364,7 @@ async def _read_some(response: Any) -> bytes:
 
     body = bytearray()
     try:
-        async with asyncio.timeout(_ERROR_SECONDS):
+        async with asyncio.timeout(timeouts.ERROR_BODY):
             while len(body) < ERROR_BYTES and (chunk := await response.content.readany()):
                 body += chunk
     except (TimeoutError, OSError, aiohttp.ClientError):

@@ -208,10 +208,16 @@ def member_names(raw: bytes) -> Sequence[str]:
         raise ValueError(f"not readable as JSON: {error}") from None
 
 
-def read_status(body: bytes) -> Status | None:
-    """The Status in these bytes, pretty-printed or not; None when they hold none."""
+def read_status(body: bytes, *, expected: bool = False) -> Status | None:
+    """The Status in these bytes, pretty-printed or not; None when they hold none.
+
+    Some servers leave out its kind. Then it must say `Failure`, or have a code or a reason where a Status is `expected`.
+    """
     value = loosely(body)
-    if not isinstance(value, dict) or value.get("kind") != "Status":
+    if not isinstance(value, dict):
+        return None
+    alike = value.get("status") == "Failure" or (expected and ("code" in value or "reason" in value))
+    if value.get("kind") != "Status" and (value.get("kind") or not alike):
         return None
     details = value.get("details")
     details = details if isinstance(details, dict) else {}

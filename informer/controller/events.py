@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 from attrs import define
 
+from informer import timeouts
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
 from informer.controller.failures import is_namespace_terminating
@@ -33,7 +34,6 @@ BURST = 25
 REFILL_SECONDS = 300.0
 _MESSAGE = 1000  # characters; the API server refuses more than 1024 bytes
 _KNOWN = 4096  # objects and messages that are remembered
-_TIMEOUT = 10.0
 _SPACING = 0.1  # seconds between two Events, so that a thousand bad objects do not load the server
 _LOG_EVERY = 600.0
 _LOOK_EVERY = 10.0
@@ -179,7 +179,7 @@ class EventRecorder:
         """The object that the server answers with; None for that one status."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:
-            answer = await request(self._api, method, path, body=body, content_type=kind, timeout=_TIMEOUT)
+            answer = await request(self._api, method, path, body=body, content_type=kind, timeout=timeouts.EVENT)
         except ApiError as error:
             if error.status == unless:
                 return None

@@ -8,12 +8,13 @@ from typing import Any, TypeVar
 
 from attrs import Factory, define
 
+from informer import timeouts
 from informer.cache.reflector_state import is_older
 from informer.codec import raw_json
 from informer.controller.failures import is_gone
 from informer.controller.history import History, Record
 from informer.controller.quarrel import Quarrel
-from informer.controller.writer import WRITE_SECONDS, Write, Writer
+from informer.controller.writer import Write, Writer
 from informer.errors import ApiError
 from informer.objects import KubeObject, make_key
 from informer.problems import QuarantinedObject
@@ -68,13 +69,15 @@ class RunWriter:
     async def _retry(self, key: str, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat the whole call after a Retry-After, and not just its request: what it has checked is out of date by then."""
         clock = asyncio.get_running_loop().time
-        end = clock() + WRITE_SECONDS
+        end = clock() + timeouts.ONE_OBJECT
         while True:
             try:
                 async with asyncio.timeout_at(end):
                     return await call()
             except TimeoutError as error:
-                raise ApiError(f"the write to {key}: no answer within {WRITE_SECONDS:g} s", reason="Timeout") from error
+                raise ApiError(
+                    f"the write to {key}: no answer within {timeouts.ONE_OBJECT:g} s", reason="Timeout"
+                ) from error
             except ApiError as error:
                 wait = error.retry_after
                 if not wait or clock() + wait >= end:

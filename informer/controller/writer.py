@@ -11,6 +11,7 @@ from typing import Any
 
 from attrs import Factory, frozen
 
+from informer import timeouts
 from informer.cache.reflector_state import is_older
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
@@ -25,9 +26,6 @@ from informer.resource import Resource
 from informer.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
-
-WRITE_SECONDS = 30.0
-"""How long one write may take."""
 
 
 @frozen
@@ -94,7 +92,7 @@ class KindLookup:
     async def _discover(self, group: str, version: str) -> list[Resource]:
         path = Resource(group, version, "any").path().rpartition("/")[0]
         try:
-            found = raw_json.decode_json(await request(self._api, "GET", path, timeout=WRITE_SECONDS))
+            found = raw_json.decode_json(await request(self._api, "GET", path, timeout=timeouts.ONE_OBJECT))
         except ApiError as error:
             if error.status == 404:
                 return []
@@ -154,7 +152,7 @@ class Writer:
 
     async def read(self, resource: Resource, key: str) -> KubeObject | None:
         """Ask the server for an object. If its kind has an informer, by a LIST: the account may do that, and perhaps no GET."""
-        get = partial(request, self.api, "GET", timeout=WRITE_SECONDS, sensitive=resource.sensitive)
+        get = partial(request, self.api, "GET", timeout=timeouts.ONE_OBJECT, sensitive=resource.sensitive)
         if not self.caches(resource):
             return await _unless_gone(get(_path(resource, key)))
         namespace, _, name = key.rpartition("/")
@@ -193,7 +191,7 @@ class Writer:
                 body=body,
                 content_type=content_type,
                 query={"fieldManager": self.name, **(query or {})},
-                timeout=WRITE_SECONDS,
+                timeout=timeouts.ONE_OBJECT,
                 sensitive=resource.sensitive,
             )
         except ApiError as error:

@@ -6,11 +6,12 @@ from collections.abc import Callable, Iterable
 
 from attrs import frozen
 
+from informer import timeouts
 from informer.checks.field_checks import Check
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.errors import AnswerTooLargeError, ApiError
-from informer.listerwatcher import ListerWatcher, ListOptions
+from informer.listerwatcher import ListerWatcher, ListOptions, list_each
 from informer.objects import KubeObject
 from informer.problems import QuarantinedObject
 
@@ -46,9 +47,10 @@ async def scan(
     *,
     checks: Iterable[Check] = (),
     decode: Callable[[KubeObject], object] | None = None,
+    request_timeout: float = timeouts.REQUEST,
 ) -> ScanReport:
     """List once, check everything, change nothing, log nothing. The pages are of one moment: a LIST whose token expires
-    in the middle is begun anew.
+    in the middle is begun anew. The server may take `request_timeout` seconds for each.
 
     Raises:
         TypeError: the source is degraded already, or a coroutine function.
@@ -59,7 +61,7 @@ async def scan(
         quarantine = _Silent()
         checking = _degraded(source, checks, decode, quarantine)
         try:
-            checked, unidentifiable = await _count(checking, limit)
+            checked, unidentifiable = await _count(checking, limit, request_timeout)
         except ApiError as error:
             if not (error.expired or error.version_too_large) or limit is None:
                 raise
@@ -79,17 +81,20 @@ def _degraded(
     return DegradedListerWatcher(source, decode=decode, checks=checks, quarantine=quarantine)
 
 
-async def _count(source: ListerWatcher[object], limit: int | None) -> tuple[int, int]:
+async def _count(source: ListerWatcher[object], limit: int | None, request_timeout: float) -> tuple[int, int]:
     checked, unidentifiable, token = 0, 0, ""
+    keys: list[str] = []
     while True:
+        options = ListOptions(limit=limit, continue_token=token, request_timeout=request_timeout)
+        keys.clear()
         try:
-            page = await source.list(ListOptions(limit=limit, continue_token=token))
+            page = await list_each(source, options, lambda item: keys.append(item.key))
         except AnswerTooLargeError:  # some kinds have a megabyte per object
             if limit is None or limit == 1:
                 raise
             limit = max(1, limit // 4)
             continue
-        checked += len(page.items)
+        checked += len(keys)
         unidentifiable += page.unidentifiable
         token = page.continue_token
         if not token:

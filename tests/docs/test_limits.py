@@ -15,10 +15,10 @@ from informer import (
     InformerOptions,
     Quarantine,
     SharedInformer,
+    timeouts,
     waiting,
 )
 from informer.cache import backoff, reflector_state
-from informer.client import lister_watcher
 from informer.controller import Backoff, LeaderElector, Manager
 from informer.degraded import quarantine_log
 from informer.testing import FakeListerWatcher, run
@@ -71,7 +71,15 @@ EXPECTED: dict[str, dict[str, str]] = {
         "delay after a failure": f"{DELAYS.base:g} s doubling to {DELAYS.cap:g} s, each plus a random 0-100 % of itself",
         "Retry-After of the server": f"a floor under the delay, at most {backoff.RETRY_AFTER_CAP:g} s",
         "starts of a LIST or WATCH, per informer": f"{LIMITER.burst} at once, then one every {LIMITER.period:g} s",
-        "a whole page of a LIST": f"{lister_watcher.LIST_TIMEOUT:g} s",
+        "a connection for a LIST or WATCH": f"{timeouts.CONNECT:g} s",
+        "a whole page of a LIST": f"{OPTIONS.request_timeout:g} s",
+        "until a WATCH is open": f"{OPTIONS.request_timeout:g} s",
+        "silence in a streaming list, before a LIST replaces it": "{:g} s; with `auto` {:g} s".format(
+            *(timeouts.stream_silence(way, OPTIONS.request_timeout) for way in ("stream", "auto"))
+        ),
+        "silence in a WATCH": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, if they came at a steady pace; "
+        f"else until {timeouts.WATCH_GRACE:g} s after its end was due",
+        "reading or writing one object": f"{timeouts.ONE_OBJECT:g} s; an Event {timeouts.EVENT:g} s",
         "length of a WATCH": f"{OPTIONS.watch_timeout:g} to {2 * OPTIONS.watch_timeout:g} s, at random",
         "all objects are listed again": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
         "one object, one line of a watch": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",

@@ -78,7 +78,7 @@ async def test_f17_the_time_limit_of_watches_is_minutes_and_random(world: World)
         assert not world.log.at(logging.DEBUG + 1)  # quiet but alive is nothing to speak of
 
 
-@pytest.mark.parametrize(("verb", "limit"), [("list", 65.0), ("watch", 30.0)])
+@pytest.mark.parametrize(("verb", "limit"), [("list", 120.0), ("watch", 120.0)])
 async def test_f17_b_no_answer_at_all(world: World, verb: str, limit: float) -> None:
     world.server.create(WIDGETS, W("a", ""))
     world.server.faults.add(match(verb, WIDGETS), faults.NoAnswer())

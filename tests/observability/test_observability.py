@@ -174,7 +174,7 @@ def test_results_in_alerts(result: str) -> None:
 def test_staleness() -> None:
     """When an alert and the pages name the seconds after which an informer is stale, they should be the informer's."""
     from informer import InformerOptions
-    from informer.listerwatcher import WATCH_GRACE
+    from informer.timeouts import WATCH_GRACE
 
     stale = f"{2 * InformerOptions().watch_timeout + WATCH_GRACE:g}"
     assert f"informer_seconds_since_contact > {stale}" in ALERTS.read_text()

@@ -1,0 +1,128 @@
+"""What a server sends beside what was asked for does not reach the cache."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
+from informer.testing import End, FakeApiServer, faults, match
+from tests.support import WIDGETS
+
+
+def widget(name: str = "a", namespace: str = "shop", app: str = "web", **more: Any) -> dict[str, Any]:
+    metadata = {"name": name, "namespace": namespace, "uid": name, "resourceVersion": "7", "labels": {"app": app}}
+    return {"apiVersion": WIDGETS.api_version, "kind": "Widget", "metadata": metadata, **more}
+
+
+def event(kind: str, obj: object) -> bytes:
+    return json.dumps({"type": kind, "object": obj}, separators=(",", ":")).encode() + b"\n"
+
+
+@asynccontextmanager
+async def following(
+    items: list[Any], events: list[bytes], resource: Resource = WIDGETS, list_kind: str = "WidgetList", **scope: Any
+) -> AsyncIterator[SharedInformer[KubeObject]]:
+    """An informer that has read this list and these events."""
+    options = InformerOptions(initial_list=scope.pop("initial_list", "list"))
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        body = {"kind": list_kind, "metadata": {"resourceVersion": "5"}, "items": items}
+        server.faults.add(match("list"), faults.Answer(200, body))
+        server.faults.add(match("watch"), faults.Script(*events, End.STALL))
+        async with InformerFactory(api, options=options) as factory:
+            informer = factory.informer(resource, **scope)
+            await informer.wait_for_sync()
+            await asyncio.sleep(0.5)
+            yield informer
+
+
+@pytest.mark.parametrize("way", ["list", "watch", "stream"])
+@pytest.mark.parametrize(
+    ("scope", "foreign"),
+    [
+        ({"label_selector": "app=web"}, widget("b", app="db")),
+        ({"label_selector": "app notin (db)"}, widget("b", app="db")),
+        ({"namespace": "shop"}, widget("b", "shop-2")),
+        ({"field_selector": "spec.alias=x,metadata.name=a"}, widget("b")),
+        ({"field_selector": "metadata.namespace!=other"}, widget("b", "other")),
+    ],
+)
+async def test_foreign_objects(way: str, scope: dict[str, Any], foreign: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When a server forgets a part of the scope, neither the cache nor `decode` should get the rest, and one line say so."""
+    objects, decoded = [foreign, widget(), foreign], list[KubeObject]()
+    events = [event("ADDED", one) for one in objects if way != "list"]
+    if way == "stream":
+        mark = {"resourceVersion": "9", "annotations": {"k8s.io/initial-events-end": "true"}}
+        events, scope = [*events, event("BOOKMARK", {"metadata": mark})], scope | {"initial_list": "stream"}
+
+    def decode(obj: KubeObject) -> KubeObject:
+        decoded.append(obj)
+        return obj
+
+    async with following(objects if way == "list" else [], events, decode=decode, **scope) as informer:
+        assert [*informer.lister.keys()] == [one.key for one in decoded] == ["shop/a"]
+    assert caplog.text.count("not asked for") == 1
+
+
+async def test_object_that_leaves() -> None:
+    """When an object loses its label and the server calls that a change, it should be deleted from the cache."""
+    async with following([widget()], [event("MODIFIED", widget(app="db"))], label_selector="app=web") as informer:
+        assert len(informer.lister) == 0
+        await informer.wait_for_version("7", timeout=1)
+
+
+async def test_damaged_objects() -> None:
+    """When objects are damaged, it should quarantine those that match or whose labels cannot be read, and no others."""
+    objects = [widget("a", spec="?"), widget("b", app="db", spec="?"), widget("c", app="?")]
+    events = [event("ADDED", one).replace(b"?", b"\xff") for one in objects]
+    async with following([], events, label_selector="app=web") as informer:
+        assert [entry.name for entry in informer.lister.withheld()] == ["a", "c"]
+
+
+@pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, kind=""), evolve(WIDGETS, kind="Misspelt")], ids=repr)
+async def test_another_kind(resource: Resource) -> None:
+    """When a watch brings another kind, it should neither add, replace nor delete an object."""
+    events = [event("ADDED", widget("b")), event("ADDED", widget("c", kind="Gadget"))]
+    events += [event("MODIFIED", widget("b", kind="Gadget")), event("DELETED", widget("a", kind="Gadget"))]
+    async with following([widget()], events, resource) as informer:
+        assert {one.name: one["kind"] for one in informer.lister.list()} == {"a": "Widget", "b": "Widget"}
+
+
+@pytest.mark.parametrize(
+    ("list_kind", "listed", "kind"),
+    [
+        ("ThingList", 0, "Gizmo"),
+        ("WidgetList", 1, "Gizmo"),
+        ("WidgetList", 0, ""),
+        ("List", 0, "PartialObjectMetadata"),
+    ],
+)
+async def test_unexpected_names(list_kind: str, listed: int, kind: str) -> None:
+    """When the names of a resource do not resemble each other, it should keep its objects."""
+    events = [event("ADDED", widget("b", kind=kind))]
+    async with following([widget(kind=kind)] * listed, events, list_kind=list_kind) as informer:
+        assert "shop/b" in informer.lister
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        event("ERROR", {"code": 410}),
+        event("ERROR", {"kind": "", "reason": "Expired"}),
+        event("ERROR", {"code": 504, "message": "Too large resource version"}),
+        b'{"status":"Failure","code":410}\n',
+    ],
+)
+async def test_status_without_a_kind(line: bytes) -> None:
+    """When a Status has no kind, it should count for what it says: here, to list again at once."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.faults.add(match("watch"), faults.Script(line))
+        informer = factory.informer(WIDGETS)
+        await asyncio.sleep(0.5)
+        assert (len(server.lists()), informer.health.last_error) == (2, None)
