@@ -10,10 +10,8 @@ from typing import Any
 
 import pytest
 
-from eviction import Requeue
 from informer import Resource
 from informer.testing import FakeApiServer
-from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text()
@@ -77,24 +75,6 @@ async def test_degraded_mode(caplog: pytest.LogCaptureFixture, capsys: pytest.Ca
 def test_log_line_of_the_operators_page() -> None:
     """When operators read what the log says, it should be what the README says, which the test above compares."""
     assert blocks("text", (ROOT / "docs" / "degraded-mode.md").read_text())[0] == blocks("text")[0]
-
-
-async def test_evictions(caplog: pytest.LogCaptureFixture) -> None:
-    """When one node is refused, the third program should ask for it once, say why, and evict the pods of another."""
-    one_pass = program("one_pass")["one_pass"]
-    async with FakeApiServer([PODS, BUDGETS]) as server, server.api_client() as api:
-        evictions = FakeEvictions(server)
-        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
-        nodes: dict[str, list[Any]] = {}
-        for node, app in (("node-1", "web"), ("node-2", "free")):
-            metadata = {"name": f"{app}-0", "namespace": "shop", "labels": {"app": app}}
-            nodes[node] = [server.create(PODS, {"metadata": metadata, "status": {"phase": "Running"}})]
-        refused: list[Requeue] = [await one_pass(api, "node-1", nodes["node-1"]) for _ in range(3)]
-        assert await one_pass(api, "node-2", nodes["node-2"]) == Requeue.DONE
-        assert [one.name for one in server.requests if one.subresource == "eviction"].count("web-0") == 1
-        assert evictions.evicted == ["shop/free-0"]
-        assert all(requeue.delay is not None and 29 < requeue.delay <= 30 for requeue in refused)
-        assert "disruption budget web allows no disruption" in caplog.text
 
 
 def test_commands() -> None:

@@ -12,7 +12,6 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,7 +20,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import Deadline, EvictionThrottle, PassResults, evict_node
+from eviction import DrainError, EvictionThrottle, PassResults
 from informer import InformerFactory, InformerOptions, Resource, Shard, SharedInformer, SyncError
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match
@@ -38,7 +37,6 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 ELSEWHERE = {
     "README: main": "tests/test_readme.py",
     "README: print_drain_timeout": "tests/test_readme.py",
-    "README: one_pass": "tests/test_readme.py",
     "tutorial: *": "tests/docs/test_tutorial.py",
     "howto/certificates: renew": "tests/security/renewing.py",
     "howto/from-kopf: seen": "tests/docs/test_kopf.py",
@@ -190,21 +188,36 @@ async def _(names: dict[str, Any]) -> None:
         await running
 
 
-@scenario("eviction: feed")
+@scenario("README: retire", "eviction: retire")
 async def _(names: dict[str, Any]) -> None:
-    async with cluster() as (server, api), InformerFactory(api) as factory:
-        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
-        throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
-        woken: list[Any] = []
-        index = names["feed"](factory, throttle, woken.append)
-        await factory.wait_for_sync(timeout=10)
+    async with cluster() as (server, _):
+        FakeEvictions(server)
+        for name in ("node-1", "node-2"):
+            server.create(NODES, {"metadata": {"name": name}})
+        with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+            patch.setenv("KUBECONFIG", str(server.kubeconfig(Path(folder, "kubeconfig"))))
+            await names["retire"](["node-2"])
+            assert [one["metadata"]["name"] for one in server.objects(PODS)] == ["agent", "web-1"]
+            server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
+            with pytest.raises(DrainError) as raised:
+                await names["retire"](["node-1", "node-2", "node-9"])
+        assert [f"{raised.value}\n"] == blocks("eviction", "text")
+
+
+@scenario("eviction: operate")
+async def _(names: dict[str, Any]) -> None:
+    async with cluster() as (server, api):
+        evictions = FakeEvictions(server)
+        server.create(NODES, {"metadata": {"name": "node-1", "labels": {"example.test/drain": ""}}})
+        server.create(NODES, {"metadata": {"name": "node-2"}})
+        options = InformerOptions(registry=CollectorRegistry())
+        manager = Manager("drains", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        running = asyncio.create_task(names["operate"](manager))
         await asyncio.sleep(1)
-        (pod, *_) = server.objects(PODS)
-        assert index.verdict(pod) == "blocked"
-        assert (await evict_node(api, "node-1", [pod], throttle=throttle, budgets=index)).blocked
-        server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}}, namespace="shop")
-        await asyncio.sleep(1)
-        assert woken == ["node-1"]
+        await manager.stop()
+        await running
+        assert evictions.evicted == ["shop/web-1"]
+        assert server.get(NODES, "node-1")["metadata"]["annotations"] == {"example.test/drain": "node-1: drained"}
 
 
 @scenario("testing: trouble")
@@ -260,28 +273,22 @@ async def _(names: dict[str, Any]) -> None:
 
 @scenario("eviction: one_pass")
 async def _(names: dict[str, Any]) -> None:
-    async with cluster() as (server, api):
-        evictions = FakeEvictions(server)
-        server.create(PODS, {**pod("bare", "node-3"), "metadata": {"name": "bare", "namespace": "shop"}})
-        server.create(PODS, {**pod("bare", "node-6"), "metadata": {"name": "bare-too", "namespace": "shop"}})
-        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
-        server.faults.add(match(subresource="eviction"), faults.Delay(5), times=None)
-        clock = asyncio.get_running_loop().time
-        names["throttle"], names["PassResults"] = EvictionThrottle(clock=clock), partial(PassResults, clock=clock)
-        soon = Deadline.since(datetime.now(UTC), 50, clock=clock)
-        drains = {"node-3": Deadline(), "node-1": Deadline(), "node-2": soon, "node-4": Deadline(), "node-6": soon}
-        draining = asyncio.create_task(names["drain"](api, drains))
-        await asyncio.sleep(2)
-        drains["node-5"] = Deadline()  # while a pass is under way
-        await asyncio.sleep(98)
-        tried = [one.name for one in server.requests if one.subresource == "eviction"]
-        assert (tried.count("web-1"), tried.count("web-2")) == (3, 2)
-        assert list(drains) == ["node-3", "node-1"], "node-2 and node-6 were not empty in time, and the others are"
-        server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 2}}, namespace="shop")
-        await asyncio.sleep(45)
-        assert evictions.evicted == ["shop/web-1"], "neither the DaemonSet's pod nor the bare one"
-        assert list(drains) == ["node-3"]
-        draining.cancel()
+    tried = []
+
+    class RefusedError(Exception):
+        status, body = 429, '{"details": {"causes": [{"reason": "DisruptionBudget"}]}}'
+
+    def evict_pod(pod: str) -> None:
+        tried.append(pod)
+        if pod == "db":
+            raise RefusedError
+
+    clock = asyncio.get_running_loop().time
+    names["throttle"], names["PassResults"] = EvictionThrottle(clock=clock), partial(PassResults, clock=clock)
+    for delay in (30, 20):
+        assert names["one_pass"]({"node-1": ["db", "cache"], "node-2": ["web"]}, evict_pod).delay == delay
+        await asyncio.sleep(10)
+    assert tried == ["db", "cache", "web", "web"]
 
 
 @scenario("howto/from-a-reflector: PodReflector")

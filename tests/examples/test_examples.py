@@ -8,19 +8,20 @@ import importlib.util
 import logging
 import sys
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
 import pytest
 from attrs import define, field
+from prometheus_client import CollectorRegistry
 
-from eviction import PodRef
-from informer import InformerFactory, Resource, checks, readiness
+from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from informer.testing import FakeApiServer, StatusError, faults, match, now
-from informer.testing.eviction import BUDGETS, PODS, FakeEvictions, budget
-from informer.testing.virtual import EPOCH
+from informer.testing import FakeApiServer, StatusError, faults, match
+from informer.testing.eviction import BUDGETS, PODS
+from tests.eviction.drains.simulation import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
@@ -248,76 +249,24 @@ async def test_a_cache_that_is_behind(server: FakeApiServer, collector: ModuleTy
 # ---------------------------------------------------------------------- drainer.py
 
 
-async def test_a_drain_that_is_woken(server: FakeApiServer) -> None:
-    """When a budget blocks a node and then has headroom, the drain should go on within two seconds."""
-    drainer = example("drainer")
-    evictions = FakeEvictions(server)
-    server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
-    pods = [
-        PodRef.of(
-            server.create(
-                PODS,
-                {
-                    "metadata": {"name": name, "labels": {"app": name.partition("-")[0]}},
-                    "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-                },
-            )
-        )
-        for name in ("db-0", "web-0")
-    ]
+async def test_a_drain_that_its_deadline_ends() -> None:
+    """When a budget blocks a node, condition and gauges should say so; the deadline should be counted once, and end the gauges."""
+    drainer, registry = example("drainer"), CollectorRegistry()
+    value, options = registry.get_sample_value, InformerOptions(registry=registry)
+    async with Simulation() as server, server.api_client() as api:
+        server.pod(*server.nodes(1))
+        server.budget("web", 0)
 
-    def pools() -> list[Any]:
-        left = [one for one in pods if one.key not in evictions.evicted]
-        return [drainer.Pool("pool-a", {"n1": left}, EPOCH, 3600.0)] if left else []
+        async def condition_after(since: str | None) -> str:
+            server.patch(drainer.NODES, "n0", {"metadata": {"annotations": {drainer.SINCE: since}}})
+            await asyncio.sleep(100)
+            return "{reason}: {message}".format(**server.get(drainer.NODES, "n0")["status"]["conditions"][0])
 
-    def posts() -> int:
-        return sum(one.subresource == "eviction" for one in server.requests)
-
-    loop = asyncio.get_running_loop()
-    async with server.api_client() as api:
-        operator = drainer.Drainer(api, clock=loop.time, now=now)
-        async with running(operator.run(pools)):
-            await asyncio.sleep(45)
-            assert evictions.evicted == ["default/web-0"]
-            assert posts() == 2, "web-0 at once, and db-0 after an interval, in case the watch of the budgets is dead"
-            assert "db-0" in operator.conditions["pool-a"]
-            server.patch(BUDGETS, "db", {"status": {"disruptionsAllowed": 1}})
-            await asyncio.sleep(2)
-            assert evictions.evicted == ["default/web-0", "default/db-0"]
-            assert posts() == 3
-
-
-async def test_a_drain_that_its_deadline_ends(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a budget blocks for long, a WARNING should say so at once and every ten minutes; at the deadline it is counted once."""
-    caplog.set_level(logging.INFO, "drainer")
-    drainer = example("drainer")
-    evictions = FakeEvictions(server)
-    server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
-    metadata = {"name": "db-0", "labels": {"app": "db"}}
-    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-    pod = PodRef.of(server.create(PODS, {"metadata": metadata, "status": status}))
-    began = now()
-
-    def said() -> list[tuple[str, str]]:
-        found = [(one.levelname, one.getMessage()) for one in caplog.records if one.name == "drainer"]
-        caplog.clear()
-        return found
-
-    async with server.api_client() as api:
-        operator = drainer.Drainer(api, clock=asyncio.get_running_loop().time, now=now)
-        value = operator.registry.get_sample_value
-        async with running(operator.run(lambda: [drainer.Pool("pool-a", {"n1": [pod]}, began, 1500.0)])):
-            await asyncio.sleep(1450)
-            blocked = "DrainBlocked: n1: 1 pod not evicted: default/db-0 (disruption budget db allows no disruption)"
-            assert said() == [("WARNING", f"pool pool-a: {blocked}")] * 3
-            assert value("eviction_blocked_keys") == 1
-            assert value("eviction_oldest_block_seconds") == pytest.approx(1450, abs=30)
-            assert value("drains_timed_out_total") == 0
-            assert value("eviction_attempts_total", {"result": "budget"}) == 48, "one in each interval"
-            assert value("informer_synced", {"resource": str(BUDGETS), "informer": ""}) == 1
-            assert readiness(*operator.informers)[0] == 200
-            await asyncio.sleep(1100)
-            assert said() == [("WARNING", f"pool pool-a: TimedOut, and before that {blocked}")] * 2
-            assert value("drains_timed_out_total") == 1
-            assert value("eviction_blocked_keys") == value("eviction_oldest_block_seconds") == 0
-    assert evictions.evicted == []
+        manager = Manager("drainer", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        async with running(drainer.run(manager, registry)):
+            blocked = "1 pod not evicted: default/web-0 (disruption budget web allows no disruption)"
+            assert await condition_after(datetime.now(UTC).isoformat()) == f"Draining: n0: {blocked}"
+            assert value("eviction_oldest_block_seconds") == pytest.approx(100)
+            assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"
+            assert (value("drains_timed_out_total"), value("eviction_blocked_keys")) == (1, 0)
+            assert await condition_after(None) == "NotRequested: "

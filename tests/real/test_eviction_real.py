@@ -1,9 +1,10 @@
-"""Evictions against a real kube-apiserver with real budgets, whose status the tests write: it has no controllers."""
+"""Evictions against real budgets: policy/v1 with its controller, and policy/v1beta1 on 1.20, where the tests write the status."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Hashable, Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -23,12 +24,15 @@ from eviction import (
     evict_node,
 )
 from informer import ApiListerWatcher, KubeObject, Resource, SharedInformer
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster
+from informer.testing.eviction import BETA_BUDGETS, BUDGETS, PODS
+from tests.clients import CLIENTS
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, cluster_of
+from tests.real.draining import Pool
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
-PODS = Resource("", "v1", "pods", kind="Pod")
-BUDGETS = Resource("policy", "v1beta1", "poddisruptionbudgets", kind="PodDisruptionBudget")
+# For policy/v1beta1, and for states that a controller would end at once.
+old_only = pytest.mark.parametrize("server", ["old"], indirect=True)
 K = RefusalKind
 
 
@@ -55,34 +59,42 @@ class World:
     cluster: Cluster
     namespace: str
     client: CountingEvictions
+    budgets: Resource
 
     async def pod(self, name: str, app: str = "web", *, phase: str = "Running") -> PodRef:
         container = {"name": "c", "image": "example.test/none"}
         meta = {"name": name, "namespace": self.namespace, "labels": {"app": app}}
-        await self.cluster.create(PODS, {"metadata": meta, "spec": {"containers": [container]}})
+        await self.cluster.create(
+            PODS, {"metadata": meta, "spec": {"containers": [container], "schedulerName": "none"}}
+        )
         ready = {"type": "Ready", "status": "True"}
         status = {"status": {"phase": phase, "conditions": [ready]}}
         made = await self.cluster.patch(PODS, name, status, namespace=self.namespace, subresource="status")
         return PodRef.of(made)
 
     async def budget(self, name: str, app: str = "web", *, allowed: int, observed: int = 1) -> None:
+        """Create a budget for pods that exist already."""
         meta = {"name": name, "namespace": self.namespace}
-        spec = {"minAvailable": 2, "selector": {"matchLabels": {"app": app}}}
-        await self.cluster.create(BUDGETS, {"metadata": meta, "spec": spec})
-        await self.allow(name, allowed, observed=observed)
+        spec = {"minAvailable": 100, "selector": {"matchLabels": {"app": app}}}
+        await self.cluster.create(self.budgets, {"metadata": meta, "spec": spec})
+        await self.allow(name, allowed, app=app, observed=observed)
 
-    async def allow(self, name: str, allowed: int, *, observed: int = 1) -> None:
-        status = {
-            "observedGeneration": observed,
-            "disruptionsAllowed": allowed,
-            "currentHealthy": 2 + max(allowed, 0),
-            "desiredHealthy": 2,
-            "expectedPods": 2 + max(allowed, 0),
-        }
-        await self.cluster.patch(BUDGETS, name, {"status": status}, namespace=self.namespace, subresource="status")
+    async def allow(self, name: str, allowed: int, *, app: str = "web", observed: int = 1) -> None:
+        healthy = sum(pod.startswith(app) for pod in await self.names())
+        status = {"disruptionsAllowed": allowed, "currentHealthy": healthy, "desiredHealthy": healthy - allowed}
+        if self.budgets == BETA_BUDGETS:
+            status |= {"observedGeneration": observed, "expectedPods": healthy}
+            await self.cluster.patch(
+                self.budgets, name, {"status": status}, namespace=self.namespace, subresource="status"
+            )
+        else:
+            await self.cluster.patch(
+                self.budgets, name, {"spec": {"minAvailable": healthy - allowed}}, namespace=self.namespace
+            )
+            await Pool(self.cluster, self.namespace).status(self.budgets, name, **status)
 
     async def allowed(self, name: str) -> int:
-        found = await self.cluster.get(BUDGETS, name, namespace=self.namespace)
+        found = await self.cluster.get(self.budgets, name, namespace=self.namespace)
         return int(found["status"].get("disruptionsAllowed", 0))
 
     async def names(self) -> list[str]:
@@ -101,28 +113,37 @@ class World:
         return await evict_node(self.client, node, pods, **options)
 
 
+@pytest.fixture(params=["core", "old"])
+def server(request: pytest.FixtureRequest) -> tuple[Path, Resource]:
+    return request.getfixturevalue(f"{request.param}_kubeconfig"), BUDGETS if request.param == "core" else BETA_BUDGETS
+
+
 @pytest.fixture
-async def world(core: Cluster) -> AsyncIterator[World]:
-    made = World(core, await core.namespace(), CountingEvictions(core.client))
-    yield made
-    for resource in (PODS, BUDGETS):
-        await core.request("DELETE", resource.path(made.namespace) + "?gracePeriodSeconds=0")
+async def world(server: tuple[Path, Resource], package: str) -> AsyncIterator[World]:
+    kubeconfig, budgets = server
+    async with cluster_of(kubeconfig, core=True, package=package) as cluster:
+        made = World(cluster, await cluster.namespace(), CountingEvictions(cluster.client), budgets)
+        yield made
+        for resource in (PODS, budgets):
+            await cluster.request("DELETE", resource.path(made.namespace) + "?gracePeriodSeconds=0")
 
 
+@pytest.mark.parametrize("package", CLIENTS)
 async def test_a_refusal_is_told_from_real_bytes(world: World) -> None:
     """When a budget has no headroom, the real 429 should be a budget's, with its name, and nothing happen."""
-    await world.budget("web", allowed=0)
     pod = await world.pod("web-0")
+    await world.budget("web", allowed=0)
     refusal = await world.refusal(pod)
     assert (refusal.kind, refusal.budget, refusal.status, refusal.retry_after) == (K.BUDGET, "web", 429, None)
-    assert "The disruption budget web needs 2 healthy pods and has 2 currently" in refusal.message
+    assert "The disruption budget web needs 1 healthy pods and has 1 currently" in refusal.message
     assert await world.names() == ["web-0"]
 
 
+@pytest.mark.parametrize("package", CLIENTS)
 async def test_headroom_lets_it_through_and_a_dry_run_costs_none(world: World) -> None:
     """When there is headroom for one, a dry run should not use it, the eviction should, and the next be refused."""
-    await world.budget("web", allowed=1)
     first, second = await world.pod("web-0"), await world.pod("web-1")
+    await world.budget("web", allowed=1)
     assert (await world.evict(first, dry_run=True)).outcome is Outcome.EVICTED
     assert (await world.names(), await world.allowed("web")) == (["web-0", "web-1"], 1)
     assert (await world.evict(first)).outcome is Outcome.EVICTED
@@ -133,16 +154,19 @@ async def test_headroom_lets_it_through_and_a_dry_run_costs_none(world: World) -
 
 async def test_two_budgets_on_one_pod(world: World) -> None:
     """When two budgets select a pod, the real 500 should be known for what it is."""
+    pod = await world.pod("web-0")
     await world.budget("a", allowed=1)
     await world.budget("b", allowed=1)
-    refusal = await world.refusal(await world.pod("web-0"))
+    refusal = await world.refusal(pod)
     assert (refusal.kind, refusal.status) == (K.SEVERAL_BUDGETS, 500)
 
 
+@old_only
 async def test_a_budget_not_yet_observed(world: World) -> None:
     """When the status is behind the spec, the real 429 of 1.20 should be told by its text, the only thing it has."""
-    await world.budget("web", allowed=5, observed=0)
-    refusal = await world.refusal(await world.pod("web-0"))
+    pod = await world.pod("web-0")
+    await world.budget("web", allowed=1, observed=0)
+    refusal = await world.refusal(pod)
     assert (refusal.kind, refusal.budget, refusal.retry_after) == (K.BUDGET_NOT_OBSERVED, "web", None)
 
 
@@ -166,7 +190,7 @@ async def test_budgets_do_not_protect_pending_and_finished_pods(world: World) ->
     """When a pod is pending or finished, server and index should agree that no budget is asked."""
     await world.budget("web", allowed=0)
     index = BudgetIndex(EvictionThrottle(), wake=lambda _key: None)
-    index.set(await world.cluster.get(BUDGETS, "web", namespace=world.namespace))
+    index.set(await world.cluster.get(world.budgets, "web", namespace=world.namespace))
     for phase in ("Pending", "Succeeded", "Failed"):
         pod = await world.pod(f"web-{phase.lower()}", phase=phase)
         assert index.verdict(pod) == "allowed"
@@ -188,6 +212,7 @@ async def test_a_missing_pod_and_a_missing_namespace(world: World) -> None:
     assert (await world.evict(PodRef(name="none", namespace="no-such-namespace", uid="u"))).outcome is Outcome.GONE
 
 
+@old_only
 async def test_a_namespace_that_goes(world: World) -> None:
     """When the namespace is being deleted, it should be told so and not be taken for a missing right."""
     pod = await world.pod("web-0")
@@ -197,8 +222,8 @@ async def test_a_namespace_that_goes(world: World) -> None:
 
 async def test_mixed_pods_of_one_node(world: World) -> None:
     """When one pod is blocked and the others are not, the others should go in the same pass."""
-    await world.budget("db", "db", allowed=0)
     pods = [await world.pod(f"web-{number}") for number in range(4)] + [await world.pod("db-0", "db")]
+    await world.budget("db", "db", allowed=0)
     result = await world.one_pass("n1", pods, throttle=EvictionThrottle(30))
     assert {one.pod.name: one.outcome for one in result.results} == {
         "db-0": "refused",
@@ -210,8 +235,8 @@ async def test_mixed_pods_of_one_node(world: World) -> None:
 
 async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) -> None:
     """When a blocked node is passed every 2 s for a minute, the server should be asked three times at most."""
-    await world.budget("web", allowed=0)
     pod = await world.pod("web-0")
+    await world.budget("web", allowed=0)
     now = 0.0
     throttle = EvictionThrottle(30, clock=lambda: now)
     messages = set()
@@ -225,13 +250,13 @@ async def test_a_throttled_minute_sends_at_most_three_evictions(world: World) ->
 async def test_headroom_resumes_the_drain_within_two_seconds(world: World) -> None:
     """When the budget's status gets headroom, a real informer should release the node, and the next passes evict its pod with
     no more than two seconds of delay between them, while the throttle would have waited for an hour."""
-    await world.budget("web", allowed=0)
     pod = await world.pod("web-0")
+    await world.budget("web", allowed=0)
     woken: asyncio.Queue[Hashable] = asyncio.Queue()
     throttle = EvictionThrottle(3600)
     index = BudgetIndex(throttle, wake=woken.put_nowait)
     options: Mapping[str, Any] = {"throttle": throttle, "budgets": index}
-    source = ApiListerWatcher(world.cluster.client, BUDGETS, namespace=world.namespace)
+    source = ApiListerWatcher(world.cluster.client, world.budgets, namespace=world.namespace)
     async with SharedInformer(source) as informer:
         result = await world.one_pass("n1", [pod], **options)
         assert result.blocked[pod].status == 429
@@ -261,16 +286,19 @@ async def test_headroom_resumes_the_drain_within_two_seconds(world: World) -> No
 
 
 @pytest.mark.parametrize("fed", ["follow", "handlers"])
+@old_only
 async def test_an_empty_selector_selects_nothing(world: World, fed: str) -> None:
     """When a v1beta1 budget has an empty selector, the real server evicts at once, and so should a pass that knows the budget from
     a LIST, whose items do not tell their version."""
     pod = await world.pod("web-0")
     meta = {"name": "all", "namespace": world.namespace}
-    await world.cluster.create(BUDGETS, {"metadata": meta, "spec": {"minAvailable": 2, "selector": {}}})
+    await world.cluster.create(world.budgets, {"metadata": meta, "spec": {"minAvailable": 2, "selector": {}}})
     await world.allow("all", 0)
     throttle = EvictionThrottle()
     index = BudgetIndex(throttle, wake=lambda _key: None)
-    async with SharedInformer(ApiListerWatcher(world.cluster.client, BUDGETS, namespace=world.namespace)) as informer:
+    async with SharedInformer(
+        ApiListerWatcher(world.cluster.client, world.budgets, namespace=world.namespace)
+    ) as informer:
         if fed == "follow":
             index.follow(informer)
         known = asyncio.Event()
@@ -285,12 +313,12 @@ async def test_an_empty_selector_selects_nothing(world: World, fed: str) -> None
 
 async def test_a_dead_watch_of_budgets_costs_one_interval(world: World) -> None:
     """When the budget got room while its watch was dead, the next attempt should evict all its pods, and not one of them."""
-    await world.budget("web", allowed=0)
     pods = [await world.pod(f"web-{number}") for number in range(8)]
+    await world.budget("web", allowed=0)
     now = 0.0
     throttle = EvictionThrottle(clock=lambda: now)
     index = BudgetIndex(throttle, wake=lambda _key: None)
-    index.set(await world.cluster.get(BUDGETS, "web", namespace=world.namespace))
+    index.set(await world.cluster.get(world.budgets, "web", namespace=world.namespace))
     result = await world.one_pass("n1", pods, throttle=throttle, budgets=index)
     assert (result.requeue, world.client.evictions) == (Requeue.after(30), 0)
     await world.allow("web", 8)

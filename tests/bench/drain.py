@@ -1,0 +1,238 @@
+"""`python -m tests.bench.drain [--out docs]`: `eviction.drain` beside `kubectl drain`, on a control plane of its own.
+
+Needs kubectl on PATH, and INFORMER_TEST_SHARED as the tests against real servers do.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import re
+import shutil
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+from attrs import frozen
+
+import eviction
+import informer
+from informer.testing.eviction import BUDGETS
+from tests.real.clusters import Cluster
+from tests.real.draining import Pool, record
+from tests.real.servers import OwnServer, own_server
+
+READY_AFTER = 2
+WAITING_SECONDS = 60
+_BEGIN, _END = "<!-- drains -->", "<!-- end of the drains -->"
+
+
+@frozen
+class Scene:
+    name: str
+    nodes: int
+    pods: int
+    max_unavailable: int | None = None
+    closed_seconds: float = 0
+
+    @property
+    def limit(self) -> int | None:
+        """The seconds that the budget needs: each pod but the first waits for the replacement of the one before."""
+        return (self.pods - 1) * READY_AFTER if self.max_unavailable == 1 else None
+
+
+SCENES = [
+    Scene("one node, 6 pods, `maxUnavailable: 1`", 1, 6, 1),
+    Scene("six nodes, 12 pods, one such budget", 6, 12, 1),
+    Scene("one node, 110 pods, no budget", 1, 110),
+    Scene("10 pods, budget closed for 42 s: time after it opens", 1, 10, 0, 42),
+]
+
+
+async def ours(cluster: Cluster, nodes: list[str]) -> None:
+    async with informer.connect(cluster.kubeconfig) as api:
+        await eviction.drain(api, nodes, timeout=600)
+
+
+async def kubectl(cluster: Cluster, nodes: list[str]) -> None:
+    await cluster.kubectl("drain", "--ignore-daemonsets", *nodes)
+
+
+async def refusals(cluster: Cluster) -> int:
+    """Return the server's own count of the evictions that it has refused."""
+    counts = re.findall(
+        r'^apiserver_request_total\{code="[45].*subresource="eviction".* (\d+)$', await cluster.metrics(), re.MULTILINE
+    )
+    return sum(map(int, counts))
+
+
+async def play(
+    cluster: Cluster, scene: Scene, drain: Callable[[Cluster, list[str]], Awaitable[None]]
+) -> dict[str, Any]:
+    pool = Pool(cluster, await cluster.namespace())
+    nodes = await pool.nodes(scene.nodes)
+    await pool.app("web", scene.pods, ready_after=READY_AFTER)
+    await pool.nodes(1)  # for the replacements
+    if scene.max_unavailable is not None:
+        await pool.budget("web", scene.max_unavailable)
+    refused, began = await refusals(cluster), time.monotonic()
+    draining = asyncio.ensure_future(drain(cluster, nodes))
+    if scene.closed_seconds:
+        await asyncio.sleep(scene.closed_seconds)
+        began = time.monotonic()
+        await pool.allow("web", scene.pods)
+    await draining
+    seconds = time.monotonic() - began
+    assert not await pool.pods(*nodes)
+    return {
+        "seconds": round(seconds, 2),
+        "refused": await refusals(cluster) - refused,
+        "load": round(os.getloadavg()[0], 1),
+    }
+
+
+async def fleet(cluster: Cluster, size: int) -> dict[str, Any]:
+    """Move 30 pods a node between two sets of nodes: with all budgets open, back with one closed, and again by kubectl."""
+    pool, tenth = Pool(cluster, await cluster.namespace()), size // 10
+    apps = [f"app-{number}" for number in range(size // 2)]
+
+    async def nodes() -> list[str]:  # the first app runs on the first tenth only
+        return await pool.nodes(tenth, first="yes") + await pool.nodes(size - tenth)
+
+    async def settle(emptied: list[str], *, first_allows: int) -> None:
+        await pool.allow(apps[0], first_allows)
+        for node in emptied:
+            await eviction.uncordon(cluster.client, node)
+        await pool.schedulable(emptied)
+        for app in apps:
+            await pool.status(BUDGETS, app, currentHealthy=60, disruptionsAllowed=first_allows if app == apps[0] else 6)
+
+    here = await nodes()
+    for app in apps:
+        await pool.app(app, 60, ready_after=READY_AFTER, nodeSelector={"first": "yes"} if app == apps[0] else {})
+        await pool.budget(app, 6)
+    there = await nodes()
+    found: dict[str, Any] = {"nodes": size, "free": size - tenth, "pods": 60 * len(apps), "budgets": len(apps)}
+    found |= await _drain_fleet(pool, here, here[tenth:], closed=False)
+    await settle(here, first_allows=0)
+    found |= await _drain_fleet(pool, there, there[tenth:], closed=True)
+    await settle(there, first_allows=0)
+    seconds = found["closed"]["seconds"]
+    said = await cluster.shell(f"timeout {min(seconds, 170)} kubectl drain {' '.join(here[tenth:])} || test $? = 124")
+    return found | {"kubectl": {"seconds": min(seconds, 170), "nodes": said.count(" drained\n")}}
+
+
+async def _drain_fleet(pool: Pool, nodes: list[str], free: list[str], *, closed: bool) -> dict[str, Any]:
+    left, free_are_done = set(free), asyncio.Event()
+
+    def on_progress(progress: eviction.NodeProgress) -> None:
+        if progress.done:
+            left.discard(progress.node)
+        if not left:
+            free_are_done.set()
+
+    async def cost(until: Awaitable[object]) -> dict[str, float]:
+        sent.clear()
+        began, cpu = time.monotonic(), time.process_time()
+        await until
+        return {
+            "seconds": round(time.monotonic() - began, 1),
+            "evicted": sum(one.is_eviction and one.status == 201 for one in sent),
+            "refused": sum(one.is_eviction and one.status != 201 for one in sent),
+            "requests": len(sent),
+            "cpu_seconds": round(time.process_time() - cpu, 2),
+            "load": round(os.getloadavg()[0], 1),
+        }
+
+    async with informer.connect(pool.cluster.kubeconfig) as api, asyncio.TaskGroup() as tasks:
+        sent = record(api)
+        draining = tasks.create_task(eviction.drain(api, nodes, timeout=1800, on_progress=on_progress))
+        found = {"closed" if closed else "open": await cost(free_are_done.wait())}
+        if closed:
+            found["waiting"] = await cost(asyncio.sleep(WAITING_SECONDS))
+            draining.cancel()
+    assert not await pool.pods(*free)
+    print(found, flush=True)
+    return found
+
+
+async def measure(server: OwnServer, part: str, nodes: int) -> dict[str, Any]:
+    async with server.cluster() as cluster:
+        versions = json.loads(await cluster.kubectl("version", "-o", "json"))
+        about = "Kubernetes {serverVersion[gitVersion]}, kubectl {clientVersion[gitVersion]}".format(**versions)
+        machine = (
+            f"One run on {os.cpu_count()} cores, which the control plane shares; {about}; {time.strftime('%Y-%m-%d')}."
+        )
+        if part == "fleet":
+            return {"machine": machine, **await fleet(cluster, nodes)}
+        rows = []
+        for scene in SCENES:
+            both = {drain.__name__: await play(cluster, scene, drain) for drain in (kubectl, ours)}
+            rows.append({"scene": scene.name, "limit": scene.limit, **both})
+            print(rows[-1], flush=True)
+        return {"machine": machine, "rows": rows}
+
+
+def document(results: dict[str, Any]) -> str:
+    lines = []
+    if scenes := results.get("scenes"):
+        lines += [
+            "| seconds / refused evictions | `kubectl drain` | `drain` | × kubectl | budget's limit | load average |"
+        ]
+        lines += ["| --- | --: | --: | --: | --: | --: |"]
+        for row in scenes["rows"]:
+            theirs, we = row["kubectl"], row["ours"]
+            cells = " | ".join(f"{one['seconds']:.1f} / {one['refused']}" for one in (theirs, we))
+            ratio = we["seconds"] / theirs["seconds"]
+            lines += [
+                f"| {row['scene']} | {cells} | {ratio:.2f} | {row['limit'] or ''} | {theirs['load']}, {we['load']} |"
+            ]
+        lines += ["", scenes["machine"], ""]
+    if large := results.get("fleet"):
+        head = "| {nodes} nodes, {pods:,} pods, {budgets} budgets | seconds | evicted | refused | requests | CPU seconds | load average |"
+        lines += [head.format(**large), "| --- | --: | --: | --: | --: | --: | --: |"]
+        for key, name in (
+            ("closed", f"one budget closed: until the {large['free']} nodes without its pods are drained"),
+            ("open", "the same with that budget open"),
+            ("waiting", "waiting for the closed budget afterwards"),
+        ):
+            lines += [f"| {name} | {' | '.join(f'{value:,}' for value in large[key].values())} |"]
+        theirs = "In {kubectl[seconds]:.0f} s, kubectl drains {kubectl[nodes]} of the {free} nodes. {machine}"
+        lines += ["", theirs.format(**large), ""]
+    return "\n".join(lines)
+
+
+def run(out: Path, parts: list[str], nodes: int = 100) -> None:
+    """Measure, and write the figures into a directory, and into its page if it has one."""
+    file, page = out / "performance-drains.json", out / "performance.md"
+    results = json.loads(file.read_text()) if file.exists() else {}
+    out.mkdir(parents=True, exist_ok=True)
+    for part in parts:
+        with own_server("cluster") as server:
+            results[part] = asyncio.run(measure(server, part, nodes))
+        file.write_text(json.dumps(results, indent=1) + "\n")
+    if page.exists():
+        block = f"{_BEGIN}\n\n{document(results)}\n{_END}"
+        page.write_text(re.sub(f"{_BEGIN}.*{_END}", lambda _: block, page.read_text(), flags=re.DOTALL))
+    print(document(results))
+
+
+def missing() -> str:
+    """Return what this benchmark needs and does not find."""
+    if not os.environ.get("INFORMER_TEST_SHARED"):
+        return "INFORMER_TEST_SHARED names no directory with the script that starts a cluster"
+    return "" if shutil.which("kubectl") else "kubectl is not on PATH"
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(prog="python -m tests.bench.drain", description=__doc__)
+    parser.add_argument("--part", action="append", choices=["scenes", "fleet"], help="default: both")
+    parser.add_argument("--nodes", type=int, default=100, choices=range(10, 501, 10), metavar="N", help="of the fleet")
+    parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
+    options = parser.parse_args()
+    if missing():
+        parser.error(missing())
+    run(options.out, options.part or ["scenes", "fleet"], options.nodes)

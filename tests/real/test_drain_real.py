@@ -1,0 +1,205 @@
+"""Drains on a whole control plane: scheduler, ReplicaSets and the disruption controller are the real ones."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import runpy
+from datetime import UTC, datetime
+from itertools import groupby
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from eviction import DrainError, EvictionThrottle, NodeProgress, drain, uncordon
+from informer import InformerOptions, Resource
+from informer.controller import Manager
+from informer.testing.eviction import BETA_BUDGETS, BUDGETS
+from tests.clients import CLIENTS
+from tests.docs.pages import DOCS, page, tables
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.draining import NODES, PODS, Pool, record
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+DAEMON_SETS = Resource("apps", "v1", "daemonsets", kind="DaemonSet")
+
+
+@pytest.fixture
+async def pool(core: Cluster) -> Pool:
+    return Pool(core, await core.namespace())
+
+
+async def account(cluster: Cluster, *, without: str = "") -> Any:
+    """A client with the rights that the page names, except on one resource."""
+    rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["Rights"]]
+    rules = [
+        {"apiGroups": row[0] or [""], "resources": row[1], "verbs": row[2]} for row in rows if without not in row[1]
+    ]
+    return await cluster.api_client(kubeconfig=await cluster.account(*rules))
+
+
+def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [one.getMessage() for one in caplog.records if one.name == "eviction.drain" and one.levelno > logging.INFO]
+
+
+async def test_nodes_that_share_a_budget(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
+    """When nodes share a budget, all should be cordoned first and emptied in turn, woken by the budget and not by the throttle."""
+    nodes = await pool.nodes(2)
+    await pool.app("web", 4, stops_after=0.5)
+    placed = await pool.pods(*nodes)
+    spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": pool.template("agent")}
+    await pool.cluster.create(DAEMON_SETS, {"metadata": {"name": "agent", "namespace": pool.namespace}, "spec": spec})
+    await pool.status(DAEMON_SETS, "agent", numberReady=2)
+    await pool.nodes(1)
+    await pool.budget("web", 1)
+    api, heard = await account(pool.cluster), list[NodeProgress]()
+    sent = record(api)
+    await drain(api, nodes, timeout=GIVE_UP_SECONDS, throttle=EvictionThrottle(3600), on_progress=heard.append)
+    assert ["/agent-" in pod for pod in await pool.pods(*nodes)] == [True, True]
+    assert [method for method, _ in groupby(one.method for one in sent if one.method != "GET")] == ["PATCH", "POST"]
+    order = [placed[f"{pool.namespace}/{one.path.split('/')[-2]}"] for one in sent if one.status == 201]
+    assert len(list(groupby(order))) == len(set(placed.values()))
+    assert {one.query["fieldSelector"] for one in sent if one.path == PODS.path()} == {
+        f"spec.nodeName={node}" for node in nodes
+    }
+    assert sorted(one.node for one in heard if one.done) == nodes
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("package", CLIENTS)
+async def test_trouble_and_a_dry_run(pool: Pool) -> None:
+    """When one node needs `force` and one does not exist, a dry run should say so, and the drain too, after the third node."""
+    api, (good,) = pool.cluster.client, await pool.nodes(1)
+    await pool.app("web", 2)
+    (bad,) = await pool.nodes(1)
+    meta = {"name": "bare", "namespace": pool.namespace}
+    await pool.cluster.create(PODS, pool.template("bare", nodeName=bad) | {"metadata": meta})
+    nodes, before = [bad, f"{bad}-none", good], await pool.pods(good)
+    rehearsal = await drain(api, nodes, dry_run=True)
+    assert rehearsal.nodes[good].evicted == tuple(sorted(before))
+    assert (await pool.pods(good), await pool.cordoned(good)) == (before, False)
+    with pytest.raises(DrainError) as raised:
+        await drain(api, nodes, timeout=GIVE_UP_SECONDS)
+    for result in (rehearsal, raised.value.result):
+        assert str(result).splitlines()[:2] == [
+            f"{bad}: 1 pod not evicted: {pool.namespace}/bare (without a controller: force=True evicts it)",
+            f"{bad}-none: the node does not exist",
+        ]
+    assert (await pool.pods(good), await pool.cordoned(bad)) == ({}, True)
+    await drain(api, bad, force=True, timeout=GIVE_UP_SECONDS)
+    assert await pool.pods(bad) == {}
+    await uncordon(api, bad)
+    assert not await pool.cordoned(bad)
+
+
+async def test_missing_rights(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
+    """When it may not evict, the error should say so; when it may not read budgets, it should warn once and finish."""
+    nodes = await pool.nodes(1)
+    await pool.app("web", 2)
+    await pool.nodes(1)
+    await pool.budget("web", 1)
+    with pytest.raises(DrainError, match='cannot create resource "pods/eviction"') as raised:
+        await drain(await account(pool.cluster, without="pods/eviction"), nodes, timeout=GIVE_UP_SECONDS)
+    assert "time is up" not in str(raised.value)
+    api = await account(pool.cluster, without="poddisruptionbudgets")
+    await drain(api, nodes, timeout=GIVE_UP_SECONDS, throttle=EvictionThrottle(1))
+    assert await pool.pods(*nodes) == {}
+    assert ["poddisruptionbudgets" in line for line in warnings(caplog)] == [True]
+
+
+async def test_cancelled_and_begun_again(pool: Pool) -> None:
+    """When a blocked drain is cancelled, it should leave no task and ignore its budget's opening; the next should finish."""
+    api, nodes = pool.cluster.client, await pool.nodes(1)
+    await pool.app("web", 2)
+    await pool.budget("web", 0)
+    heard, tasks = asyncio.Queue[NodeProgress](), asyncio.all_tasks()
+    draining = asyncio.create_task(drain(api, nodes, timeout=GIVE_UP_SECONDS, on_progress=heard.put))
+    assert "disruption budget web allows no disruption" in (await heard.get()).message
+    draining.cancel()
+    await asyncio.wait([draining])
+    assert asyncio.all_tasks() <= tasks
+    sent = record(api)
+    await pool.allow("web", 2)
+    await pool.status(BUDGETS, "web", disruptionsAllowed=2)
+    assert sent == []
+    await drain(api, nodes, timeout=GIVE_UP_SECONDS)
+    assert await pool.pods(*nodes) == {}
+
+
+async def test_a_pod_that_tolerates_the_cordon(pool: Pool) -> None:
+    """When the scheduler puts the replacement on the cordoned node, a drain that knows nothing of the first should leave it."""
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1, tolerations=[{"operator": "Exists"}])
+    assert len((await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS)).nodes[node].evicted) == 1
+
+    async def is_back() -> bool:
+        return bool(await pool.pods(node))
+
+    await wait_until(is_back)
+    again = (await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS)).nodes[node]
+    assert (again.evicted, again.left) == ((), tuple(await pool.pods(node)))
+
+
+async def test_an_unreachable_node(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:
+    """When a pod does not stop, time should run out while its node is alive, and the pod be unconfirmed once that is dead."""
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1, stops_after="never")
+    with pytest.raises(DrainError, match="time is up"):
+        await drain(pool.cluster.client, node, timeout=2, grace_period=0)
+    await pool.cluster.patch(NODES, node, {"metadata": {"annotations": {"realapi/dead": "true"}}})
+    result = await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS, grace_period=0)
+    (pod,) = await pool.pods(node)
+    assert result.nodes[node].unconfirmed == (pod,)
+    assert ["unconfirmed" in line for line in warnings(caplog)] == [True]
+
+
+async def test_an_old_server(old: Cluster) -> None:
+    """When the server has budgets as policy/v1beta1 only, the drain should follow those."""
+    name = await old.namespace()
+    await old.own(NODES, {"metadata": {"name": name}})
+    meta = {"name": "web", "namespace": name, "labels": {"app": "web"}}
+    spec = {"nodeName": name, "terminationGracePeriodSeconds": 0, "containers": [{"name": "c", "image": "none"}]}
+    await old.create(PODS, {"metadata": meta, "spec": spec})
+    await old.create(
+        BETA_BUDGETS, {"metadata": meta, "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}}
+    )
+
+    async def set_status(resource: Resource, **status: object) -> None:
+        await old.patch(resource, "web", {"status": status}, namespace=name, subresource="status")
+
+    await set_status(PODS, phase="Running", conditions=[{"type": "Ready", "status": "True"}])
+    await set_status(BETA_BUDGETS, observedGeneration=1, disruptionsAllowed=0)
+    result = await drain(
+        old.client,
+        name,
+        force=True,
+        timeout=GIVE_UP_SECONDS,
+        throttle=EvictionThrottle(3600),
+        on_progress=lambda _: set_status(BETA_BUDGETS, disruptionsAllowed=1),
+    )
+    assert result.nodes[name].evicted == (f"{name}/web",)
+
+
+async def test_the_example_operator(pool: Pool) -> None:
+    """When a node is annotated as the example says, its condition should become true once it is empty."""
+    await pool.cluster.lock("example drainer")
+    example = runpy.run_path(str(DOCS / "examples" / "drainer.py"))
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 2)
+    await pool.nodes(1)
+    await pool.budget("web", 1)
+    registry = CollectorRegistry()
+    options = InformerOptions(registry=registry)
+    manager = Manager(
+        "drainer", leader_election=False, api=pool.cluster.client, port=None, handle_signals=False, options=options
+    )
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(example["run"](manager, registry))
+        await pool.cluster.kubectl("annotate", "node", node, f"{example['SINCE']}={datetime.now(UTC):%FT%TZ}")
+        await pool.cluster.kubectl("wait", "node", node, "--for=condition=Drained", f"--timeout={GIVE_UP_SECONDS}s")
+        await manager.stop()
+    assert await pool.pods(node) == {}
+    assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 2
