@@ -165,6 +165,7 @@ class Reflector(Generic[T]):
         )
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
+        self._watch_has_failed = False  # since the last healthy one
         self._logged_causes: list[tuple[object, ...]] = []
         # A list that is wanted although nothing is wrong: when, the callers that wait for it, the watch to interrupt.
         self._relist_at = math.inf
@@ -180,13 +181,15 @@ class Reflector(Generic[T]):
         """
         if self._stopped:
             raise InformerError("the informer has stopped; it lists no more")
-        loop = asyncio.get_running_loop()
-        published: asyncio.Future[None] = loop.create_future()
+        published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append(published)
-        self._relist_at = loop.time()
+        self._relist_now()
+        await published
+
+    def _relist_now(self) -> None:
+        self._relist_at = asyncio.get_running_loop().time()
         if self._open_watch is not None:
             self._open_watch.interrupt()
-        await published
 
     def reconnect(self, *, silent_for: float) -> None:
         """Open the watch again where it is, without a list, if nothing has come for so many seconds."""
@@ -282,6 +285,7 @@ class Reflector(Generic[T]):
         delay = self._backoff.next(error.retry_after if isinstance(error, ApiError) else None)
         self._connection.failed(error)
         self._failed_phase = self._phase
+        self._watch_has_failed |= self._phase is Phase.WATCH
         self._log_failure(error, self._connection.failures, delay)
         await self._backoff.wait(delay, at_least=_requested_delay(error, delay))
 
@@ -508,6 +512,9 @@ class Reflector(Generic[T]):
         if self._backoff.survived(asyncio.get_running_loop().time() - watch.opened):
             self._state.on_healthy()
             self._recovered()
+            if self._state.overdue and self._watch_has_failed:  # the list may have failed for the same reason
+                self._relist_now()
+            self._watch_has_failed = False
 
 
 class _TokenExpiredError(Exception):

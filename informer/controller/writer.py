@@ -158,8 +158,8 @@ class Writer:
         namespace, _, name = key.rpartition("/")
         selector = "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
         answer = await get(resource.path(namespace or None), query={"fieldSelector": selector})
-        items = raw_json.decode_json(answer)["items"]
-        return KubeObject.parse(encode(items[0])) if items else None
+        found = (KubeObject.parse(encode(item)) for item in raw_json.decode_json(answer)["items"] or ())
+        return next((obj for obj in found if obj.key == key), None)  # some servers ignore the selector
 
     async def read_by_patch(self, resource: Resource, key: str) -> KubeObject | None:
         """Ask the server for an object with no other right than the one to apply it: by the dry run of an empty patch."""

@@ -673,7 +673,8 @@ async def test_one_sequence_for_all() -> None:
     async with running(Source([no, no, START, no, [StreamBrokenError("x")], no, no, no, no])) as one:
         await one.until(200)
         times = [time for time, _ in one.source.calls]
-        assert times == pytest.approx([0, 0.8, 2.4, 2.4, 5.6, 12.0, 24.8, 50.4, 80.4, 110.4])
+        # The last is the overdue list, once the watch before it has proved the server healthy.
+        assert times == pytest.approx([0, 0.8, 2.4, 2.4, 5.6, 12.0, 24.8, 50.4, 80.4, 110.4, 140.4])
 
 
 @pytest.mark.parametrize(("lived", "delay"), [(9, 3.2), (10, 0.8), (100, 0.8)])

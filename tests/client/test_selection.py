@@ -12,6 +12,7 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
+from informer.controller.writer import Writer
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
 
@@ -75,6 +76,18 @@ async def test_object_that_leaves() -> None:
     async with following([widget()], [event("MODIFIED", widget(app="db"))], label_selector="app=web") as informer:
         assert len(informer.lister) == 0
         await informer.wait_for_version("7", timeout=1)
+
+
+async def test_read_of_an_operator() -> None:
+    """When an operator lists one name and the server sends other objects, it should take none of them for it."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.faults.add(match("list"), faults.Answer(200, {"items": [widget("a"), widget("b")]}), times=None)
+        unused: Any = None
+        writer = Writer(api, "test", unused, lambda: [factory.informer(WIDGETS)], unused, unused)
+        assert [obj and obj.name for obj in [await writer.read(WIDGETS, f"shop/{name}") for name in "bc"]] == [
+            "b",
+            None,
+        ]
 
 
 async def test_damaged_objects() -> None:

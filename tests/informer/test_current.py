@@ -101,6 +101,24 @@ async def test_overdue_list(why: str, caplog: pytest.LogCaptureFixture) -> None:
         assert caplog.text.count("answers again") == 1
 
 
+async def test_list_that_fell_into_an_outage() -> None:
+    """When the server is back after a long outage, the overdue list should not wait for its own long delay."""
+    server = Server(WIDGETS)
+    server.create("a")
+    async with SharedInformer(server, options=InformerOptions(relist_period=1000)) as informer:
+        await informer.wait_for_sync()
+        await asyncio.sleep(1)
+        server.error = FAILED
+        server.fail_watches(*[FAILED] * 1000)
+        server.drop_watches()
+        while server.count("list") < 8:  # noqa: ASYNC110 - on the virtual clock
+            await asyncio.sleep(10)
+        server.error = None
+        server._watch_errors.clear()
+        await asyncio.sleep(125)
+        assert informer.health.state == "live"
+
+
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_frozen_cache_is_reported(initial_list: Literal["list", "stream"]) -> None:
     """When lists fail and watches only repeat one version, it should call `on_unhealthy`."""
