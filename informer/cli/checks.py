@@ -83,7 +83,7 @@ def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
         CommandError: the file cannot be read, or does not hold that CRD.
     """
     try:
-        found = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
+        found: list[Mapping[str, Any]] = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
     except (OSError, ValueError, RecursionError) as error:
         raise CommandError(f"cannot read {one_line(file)}: {one_line(error)}; give a CRD as YAML or JSON") from None
     if not found:

@@ -11,6 +11,7 @@ from attrs import frozen
 
 from informer import fix_commands
 from informer.cli.unreadable import Unreadable
+from informer.codec import kube_yaml
 from informer.degraded.scan import ScanReport
 from informer.problems import QuarantinedObject, excerpt
 from informer.resource import Resource
@@ -120,10 +121,7 @@ def as_json(value: Any) -> str:
 
 def as_yaml(*documents: Any) -> str:
     """YAML in ASCII, one document after the other."""
-    import yaml  # noqa: PLC0415 - comes with kubernetes_asyncio; the other formats do without
-
-    text: str = yaml.safe_dump_all(documents, sort_keys=False, width=1 << 16, explicit_start=len(documents) > 1)
-    return text.rstrip("\n")
+    return kube_yaml.dump(*documents).rstrip("\n")
 
 
 def _entry(entry: QuarantinedObject) -> dict[str, Any]:

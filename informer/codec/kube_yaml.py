@@ -31,7 +31,12 @@ _NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)")
 _NUMERIC: Final = re.compile(r"[-+0-9][-+.\w]*|\.\d(_?\d)*([eE][-+]?\d(_?\d)*)?", re.ASCII)
 _OCTAL: Final = re.compile(r"[-+]?0[0-7]+")
 _TAG: Final = "tag:yaml.org,2002:"
-_TYPES: Final = {f"{_TAG}bool": {bool}, f"{_TAG}int": {int}, f"{_TAG}float": {int, float}, f"{_TAG}null": {type(None)}}
+_TYPES: Final[dict[str, set[type]]] = {
+    f"{_TAG}bool": {bool},
+    f"{_TAG}int": {int},
+    f"{_TAG}float": {int, float},
+    f"{_TAG}null": {type(None)},
+}
 
 
 def load_all(data: bytes | str) -> list[Any]:

@@ -190,7 +190,13 @@ async def compare(real: Side, fake: Side, asked: Sequence[Ask]) -> None:
     real, fake = evolve(real, versions=Versions()), evolve(fake, versions=Versions())
     try:
         for ask in asked:
-            expected, found = await real.ask(ask), await fake.ask(ask)
+            versions = len(fake.versions.seen)
+            found = await fake.ask(ask)
+            # An apply that changes nothing may still renew its manager's time. The real server then writes a version if that
+            # changes the order of several managers, which depends on when a second begins.
+            idle = ask.content_type == APPLY and len(fake.versions.seen) == versions
+            dry = "&dryRun=All" if idle and found.body.count('"operation":"Apply"') > 1 else ""
+            expected = await real.ask(evolve(ask, query=ask.query + dry))
             assert without_length(found) == without_length(expected), ask
     finally:
         for server in (real, fake):
@@ -344,6 +350,14 @@ def test_config_maps(core_kubeconfig: Path) -> None:
         {}, optional={"data": st.dictionaries(st.sampled_from(["z", "a", "m.x"]), texts, max_size=3)}
     )
     check(core_kubeconfig, CONFIG_MAPS, data)
+
+
+async def test_empty_maps(core_kubeconfig: Path) -> None:
+    """When two managers apply an empty map, both servers should find the same owners and the same conflict."""
+    empty = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "labels": {}}, "data": {}}
+    managers = ("m1", "m1", "m2", "m2&force=true")
+    async with both(core_kubeconfig, CONFIG_MAPS) as (real, fake):
+        await compare(real, fake, [Ask("PATCH", "a", empty, APPLY, f"?fieldManager={name}") for name in managers])
 
 
 def test_secrets(core_kubeconfig: Path) -> None:

@@ -167,8 +167,10 @@ class Ownership:
             for path, value in new.items()
             if not _same(old.get(path), value) or (path not in old and not self.built_in)
         }
-        if applying:  # to empty an atomic value is to change it
-            changed |= {path for path in self._sets[applying] & old.keys() - new.keys() if old[path] is not _CONTAINER}
+        if applying:  # an empty value is not stored, but it replaces an atomic one, and counts as adding a map
+            for path in self._sets[applying] - new.keys():
+                if (old[path] is not _CONTAINER) if path in old else (path[-1][2:] in _MAPS):
+                    changed.add(path)
         others = {manager: paths for manager, paths in self._sets.items() if manager != applying}
         if not force:
             found = [(manager, path) for manager, paths in others.items() for path in paths & changed]
