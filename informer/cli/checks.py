@@ -83,7 +83,7 @@ def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
         CommandError: the file cannot be read, or does not hold that CRD.
     """
     try:
-        found: list[Mapping[str, Any]] = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
+        found = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
     except (OSError, ValueError, RecursionError) as error:
         raise CommandError(f"cannot read {one_line(file)}: {one_line(error)}; give a CRD as YAML or JSON") from None
     if not found:
@@ -92,7 +92,7 @@ def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
     for crd in reversed(found):  # the last one replaces the others
         match crd:
             case {"spec": {"group": resource.group, "names": {"plural": resource.plural}}}:
-                return crd
+                return dict(crd)
             case {"metadata": {"name": str(name)}}:
                 names.append(name)
     raise CommandError(
