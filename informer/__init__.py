@@ -47,7 +47,8 @@ from informer.listerwatcher import (
 )
 from informer.objects import KubeObject, ObjectMeta, OwnerReference
 from informer.probes import liveness, readiness
-from informer.problems import Path, Problem, QuarantinedObject
+from informer.problems import Path, Problem
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 from informer.shared_informer import InformerOptions, SharedInformer
 

@@ -10,7 +10,7 @@ from typing import Generic, TypeAlias, TypeVar
 
 from msgspec import Struct
 
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-import copyreg
 import logging
 import traceback
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from attrs import define, field
 
+from informer._base_errors import ContentNotKeptError as ContentNotKeptError  # noqa: PLC0414 - exported
+from informer._base_errors import InformerError as InformerError  # noqa: PLC0414 - exported
+
 if TYPE_CHECKING:
-    from informer.problems import QuarantinedObject
-
-
-class InformerError(Exception):
-    """Base of everything this library raises on purpose, apart from ValueError and TypeError for misuse."""
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # An exception's own way would call `__init__` with the message, which several of these do not take.
-        return copyreg.__newobj__, (type(self), *self.args), self.__dict__  # type: ignore[attr-defined]  # not in typeshed
+    from informer.quarantined import QuarantinedObject
 
 
 def error_for_log(error: BaseException, *, sensitive: bool) -> BaseException:
@@ -179,14 +173,6 @@ class QuarantinedError(InformerError):
 
 class SyncError(InformerError):
     """Not synced in time, or refused; the message names each informer that is not synced, and its last error."""
-
-
-class ContentNotKeptError(InformerError):
-    """The bytes of a quarantined object are not in memory, so `to_dict()` has nothing to read; ask the server."""
-
-    def __init__(self, key: str, *, sensitive: bool) -> None:
-        why = "its resource is sensitive" if sensitive else "the quarantine is over its max_bytes"
-        super().__init__(f"the content of {key} was not kept: {why}; read the object from the API server")
 
 
 class AllObjectsBadError(InformerError):

@@ -23,7 +23,7 @@ from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import ListerWatcher
 from informer.objects import KubeObject
 from informer.options import InformerOptions
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource, require_namespace, require_resource
 from informer.scope import PerNamespace
 from informer.selectors import require_selector

@@ -10,12 +10,10 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from informer.resource import built_in_kind
-
-if TYPE_CHECKING:
-    from informer.problems import Path, Problem, QuarantinedObject
+from informer.problems import Path, Problem
+from informer.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 # What can stand in a URL path and be pasted: the API server takes no other names.
@@ -36,7 +34,24 @@ _MESSAGE = 160
 _MARK = "\0"
 
 
-def commands(entry: QuarantinedObject) -> tuple[str, ...]:
+class _BadObject(Protocol):
+    """The part of a `QuarantinedObject` that a command is made from."""
+
+    @property
+    def resource(self) -> Resource: ...
+    @property
+    def key(self) -> str: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def namespace(self) -> str: ...
+    @property
+    def resource_version(self) -> str: ...
+    @property
+    def problems(self) -> Sequence[Problem]: ...
+
+
+def commands(entry: _BadObject) -> tuple[str, ...]:
     """One command that patches all bad fields, and a second one for those under `.status`.
 
     A server may refuse a patch that leaves another field bad, hence one for all. A merge patch where every field is a plain
@@ -59,7 +74,7 @@ def commands(entry: QuarantinedObject) -> tuple[str, ...]:
     return tuple(command for command in made if command)
 
 
-def gap(entry: QuarantinedObject) -> str:
+def gap(entry: _BadObject) -> str:
     """The reason why no command covers some of the problems; empty when all are covered."""
     if not _addressable(entry):
         return "no fix command: no API server takes this name"
@@ -74,7 +89,7 @@ def pointer(path: Iterable[str | int]) -> str:
     return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in path)
 
 
-def _addressable(entry: QuarantinedObject) -> bool:
+def _addressable(entry: _BadObject) -> bool:
     return all(_ADDRESS.fullmatch(part) for part in entry.key.split("/")) and entry.key.count("/") <= 1
 
 
@@ -87,7 +102,7 @@ def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
     return [problem for problem in problems if kept.get(problem.path) is problem]
 
 
-def _status_command(entry: QuarantinedObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
+def _status_command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
     """Patch the status subresource, or else the object: an object does not show whether its CRD has that subresource."""
     command = _command(entry, problems, values, "--subresource=status")
     if command is None or built_in_kind(entry.resource):
@@ -96,9 +111,7 @@ def _status_command(entry: QuarantinedObject, problems: Sequence[Problem], value
     return f"{command} || {_command(entry, problems, values)} | grep -v 'no change'"
 
 
-def _command(
-    entry: QuarantinedObject, problems: Sequence[Problem], values: Mapping[Path, str], *options: str
-) -> str | None:
+def _command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str], *options: str) -> str | None:
     if not problems:
         return None
     in_list = any(isinstance(part, int) for problem in problems for part in problem.path)
@@ -157,7 +170,7 @@ def _json_object(members: Mapping[str, Any]) -> str:
     return f"{{{','.join(f'{_json(name)}:{text}' for name, text in texts)}}}"
 
 
-def _json_patch(entry: QuarantinedObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
+def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
     tests: dict[str, str] = {}
     changes = []
     for problem in problems:

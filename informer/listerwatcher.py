@@ -18,7 +18,7 @@ from msgspec import Struct
 from informer import timeouts
 from informer._aio import TimeSlice
 from informer.objects import describe_value
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 T_co = TypeVar("T_co", covariant=True)

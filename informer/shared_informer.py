@@ -34,7 +34,7 @@ from informer.health import Health, combine
 from informer.listerwatcher import ListerWatcher
 from informer.objects import KubeObject
 from informer.options import InformerOptions
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 from informer.scope import PerNamespace, Scope, display_name
 

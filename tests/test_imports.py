@@ -17,10 +17,12 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 
 # The folders and modules of `informer`, from the ground up. Each may import what stands in a row above it, and its own folder.
 LAYERS = [
+    ["_base_errors"],
     ["codec", "resource", "selectors", "errors", "timeouts"],
     ["objects", "_aio", "storage_errors"],
-    ["fix_commands"],
     ["problems"],
+    ["fix_commands"],
+    ["quarantined"],
     ["listerwatcher", "changes", "health", "metrics"],
     ["checks"],
     ["client", "cache", "degraded", "probes"],
@@ -142,3 +144,13 @@ def test_eviction_pieces_work_alone(module: str) -> None:
 def test_typed(package: str) -> None:
     """When a type checker reads an installed package, it should find the file that says its annotations count."""
     assert (ROOT / package / "py.typed").exists()
+
+
+def test_no_circles_of_types() -> None:
+    """When the imports that only a type checker reads are followed too, they should still never lead back."""
+    graph = {
+        module: imported_modules("informer")[module]
+        | {node.module or "" for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)}
+        for module, tree in modules("informer").items()
+    }
+    list(graphlib.TopologicalSorter(graph).static_order())

@@ -21,7 +21,7 @@ from informer.cache.delta_queue import DeltaQueue
 from informer.cache.state import Delta, ListDeltas
 from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.errors import ErrorLog, InformerError, SyncError
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 
 _log = logging.getLogger("informer.handlers")
 

@@ -11,7 +11,7 @@ from informer.cache.store import Cache
 from informer.errors import IncompleteError, NotFollowedError, NotFoundError, NotSyncedError, QuarantinedError
 from informer.listerwatcher import Item
 from informer.objects import make_key
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 from informer.selectors import compile_label_selector, require_selector
 

@@ -13,7 +13,8 @@ from informer import fix_commands
 from informer.cli.unreadable import Unreadable
 from informer.codec import kube_yaml
 from informer.degraded.scan import ScanReport
-from informer.problems import QuarantinedObject, excerpt
+from informer.problems import excerpt
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 _GAP = "   "

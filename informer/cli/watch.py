@@ -23,7 +23,8 @@ from informer.errors import ApiError, SyncError
 from informer.health import Health
 from informer.objects import KubeObject
 from informer.options import InformerOptions
-from informer.problems import QuarantinedObject, excerpt
+from informer.problems import excerpt
+from informer.quarantined import QuarantinedObject
 from informer.shared_informer import SharedInformer
 
 _PERIOD = 0.5

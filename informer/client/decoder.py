@@ -13,7 +13,8 @@ from informer.codec import metadata, raw_json
 from informer.errors import ItemTooLargeError
 from informer.listerwatcher import Item, Withheld
 from informer.objects import KubeObject, make_key
-from informer.problems import Problem, QuarantinedObject
+from informer.problems import Problem
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 T = TypeVar("T")

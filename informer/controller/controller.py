@@ -37,7 +37,7 @@ from informer.errors import (
     error_for_log,
 )
 from informer.objects import KubeObject, make_key
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")

@@ -21,7 +21,8 @@ from informer.client.single_request import request
 from informer.controller.failures import is_namespace_terminating
 from informer.errors import ApiError
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject, excerpt
+from informer.problems import excerpt
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 _log = logging.getLogger("informer.events")

@@ -15,7 +15,7 @@ from informer.controller.quarrel import Quarrel, revision
 from informer.controller.workqueue import Backoff
 from informer.errors import ApiError
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 RUNS_PER_SECOND = 20

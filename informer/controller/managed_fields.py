@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from informer.controller.merge_patch import encode
 from informer.errors import ContentNotKeptError
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 
 Path: TypeAlias = tuple[str | int, ...]
 

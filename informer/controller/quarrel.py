@@ -11,7 +11,7 @@ from attrs import frozen
 from informer.controller.managed_fields import Path, is_partial, managers_of
 from informer.controller.merge_patch import encode
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 

@@ -17,7 +17,7 @@ from informer.controller.quarrel import Quarrel
 from informer.controller.writer import Write, Writer
 from informer.errors import ApiError
 from informer.objects import KubeObject, make_key
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ from informer.health import ConnectionStatus
 from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Withheld
 from informer.metrics import Recorder
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.scope import Scope
 from informer.shared_informer import SharedInformer
 

@@ -17,7 +17,8 @@ from informer.degraded.quarantine_log import QuarantineLog
 from informer.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.listerwatcher import Item
 from informer.objects import KubeObject, same_content
-from informer.problems import Content, Problem, QuarantinedObject
+from informer.problems import Problem
+from informer.quarantined import Content, QuarantinedObject
 from informer.resource import Resource
 
 __all__ = ["Quarantine", "QuarantineChange", "Transition"]

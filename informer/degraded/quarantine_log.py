@@ -16,7 +16,8 @@ from attrs import Factory, define, evolve, field
 
 from informer import fix_commands
 from informer.errors import AllObjectsBadError, InformerError
-from informer.problems import QuarantinedObject, excerpt
+from informer.problems import excerpt
+from informer.quarantined import QuarantinedObject
 
 # No interval has more lines than this that say of an object that it is bad, however many are.
 LINES = 100

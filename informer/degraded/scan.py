@@ -13,7 +13,7 @@ from informer.degraded.quarantine import Quarantine
 from informer.errors import AnswerTooLargeError, ApiError
 from informer.listerwatcher import ListerWatcher, ListOptions, list_each
 from informer.objects import KubeObject
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 
 # In pages; once more when a continue token is refused; then without pages, since compaction may be faster than the pages
 # are, or the server's cache may stand still behind the token.

@@ -23,7 +23,8 @@ from informer.health import ConnectionStatus
 from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.metrics import Recorder
 from informer.objects import KubeObject
-from informer.problems import Problem, QuarantinedObject
+from informer.problems import Problem
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.virtual import run

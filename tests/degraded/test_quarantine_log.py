@@ -9,7 +9,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from informer.degraded.quarantine_log import QuarantineLog
 from informer.objects import ObjectMeta
-from informer.problems import Problem, QuarantinedObject
+from informer.problems import Problem
+from informer.quarantined import QuarantinedObject
 from tests.support import WIDGETS
 
 KEYS = st.sampled_from([f"k{n}" for n in range(8)])

@@ -17,7 +17,8 @@ from hypothesis import strategies as st
 from informer import checks, fix_commands
 from informer.objects import KubeObject
 from informer.problems import Path as FieldPath
-from informer.problems import Problem, QuarantinedObject
+from informer.problems import Problem
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 from tests import patches
 

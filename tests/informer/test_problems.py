@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from informer.checks import FieldCheck
 from informer.errors import ContentNotKeptError, InformerError, QuarantinedError
 from informer.objects import KubeObject, ObjectMeta
-from informer.problems import Problem, QuarantinedObject, excerpt, path_text
+from informer.problems import Problem, excerpt, path_text
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")

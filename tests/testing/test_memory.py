@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from informer.errors import ApiError
 from informer.listerwatcher import Bookmark, Deleted, Event, Item, ListerWatcher, ListOptions, WatchOptions, Withheld
 from informer.objects import KubeObject, ObjectMeta
-from informer.problems import QuarantinedObject
+from informer.quarantined import QuarantinedObject
 from informer.testing import FakeListerWatcher, now, run
 
 from .conftest import CLUSTERS, WIDGETS
