@@ -376,14 +376,12 @@ class _Budget:
         if not namespace or not name:
             raise ValueError(f"a PodDisruptionBudget needs a namespace and a name, not {namespace!r} and {name!r}")
         spec, status = read(budget, "spec"), read(budget, "status")
-        healthy, desired = _integer(read(status, "currentHealthy")), _integer(read(status, "desiredHealthy"))
-        enough = healthy is not None and desired is not None and healthy >= desired > 0
         return cls(
             namespace=namespace,
             name=name,
             matches=_matches(read(spec, "selector"), _api_version(budget, api_version)),
             headroom=_headroom(budget, status),
-            spares_unready=enough or read(spec, "unhealthyPodEvictionPolicy") == "AlwaysAllow",
+            spares_unready=spares_unready(budget),
             confirmed_at=now,
             mark=mark,
         )
@@ -401,6 +399,14 @@ class _Budget:
     def spares(self, pod: PodRef) -> bool:
         """Return whether the pod can be evicted without using up headroom."""
         return pod.ready is False and self.spares_unready
+
+
+def spares_unready(budget: Any) -> bool:
+    """Return whether a budget lets pods that are not ready go, whatever its headroom."""
+    status = read(budget, "status")
+    healthy, desired = _integer(read(status, "currentHealthy")), _integer(read(status, "desiredHealthy"))
+    enough = healthy is not None and desired is not None and healthy >= desired > 0
+    return enough or read(budget, "spec", "unhealthyPodEvictionPolicy") == "AlwaysAllow"
 
 
 def _unprotected(pod: PodRef) -> bool:

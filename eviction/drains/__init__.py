@@ -1,5 +1,5 @@
-"""Whole drains: `drain` (commands) loops over a `Drainer` (drainer), whose steps call `evict_node`.
+"""Whole drains: `drain` (commands) loops over the steps of a `Drainer` (drainer).
 
-A step reads a node and its pods (cluster), decides what has to go (node_state) and which node may use a budget (budget_queue), and
-reports it (progress). Informers say when the next step is worth it (watches).
+A step reads a node and its pods (cluster), decides which have to go (node_state), evicts them (evictor) when the node has its turn
+(budget_queue), and reports (progress). Informers say when the next step is worth it (watches).
 """

@@ -65,6 +65,11 @@ class BudgetQueue:
 
     def share(self, budget: Place, node: str) -> float:
         """Return how many pods a node may pass to `evict_node` now."""
+        for name, claim in reversed(self._claims[budget].items()):
+            if name == node:
+                break
+            if claim.evicting:  # a later node has passed this one, and is using the headroom
+                return 0
         return next((share for name, _, share in self._shares(budget) if name == node), 0)
 
     def changed(self, budget: Place) -> None:

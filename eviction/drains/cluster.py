@@ -5,11 +5,13 @@ They are Structs because an informer may hold one for each pod of the cluster.
 
 from __future__ import annotations
 
+import asyncio
 import re
 import time
+from collections.abc import Coroutine, Iterable
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, Final, TypedDict
+from typing import Any, Final, TypedDict, TypeVar
 
 import msgspec
 from attrs import frozen
@@ -23,10 +25,13 @@ from informer.listerwatcher import ListOptions, Withheld
 from informer.objects import KubeObject
 from informer.resource import Resource
 
+T = TypeVar("T")
+
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
 
 REQUEST_SECONDS: Final = 30.0
+REQUESTS_AT_ONCE: Final = 20
 MAX_REFUSALS: Final = 3
 """Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
 
@@ -257,3 +262,13 @@ def is_refusal(error: ApiError) -> bool:
 def retry_delay(failures: int, error: ApiError) -> float:
     """Return the seconds to wait after so many failed requests in a row."""
     return max(2.0 ** min(failures - 1, 4), min(error.retry_after or 0.0, 300.0))
+
+
+async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Run calls side by side. The first exception cancels the others and is raised as it is, not in a group."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(call) for call in calls]
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from errors.exceptions[0].__cause__
+    return [task.result() for task in tasks]

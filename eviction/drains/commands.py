@@ -6,6 +6,7 @@ import asyncio
 import inspect
 import itertools
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -16,7 +17,8 @@ from attrs import define, evolve, field
 from eviction._seconds import at_least
 from eviction.deadline import Deadline
 from eviction.drains import cluster
-from eviction.drains.drainer import NO_SUCH_NODE, REQUESTS_AT_ONCE, Drainer, node_names, run_all, timed_out
+from eviction.drains.cluster import REQUESTS_AT_ONCE, run_all
+from eviction.drains.drainer import NO_SUCH_NODE, Drainer, node_names, timed_out
 from eviction.drains.node_state import NodeState, PodState, Rules
 from eviction.drains.progress import DrainError, DrainResult, NodeProgress
 from eviction.evict import CallsApi, evict
@@ -32,7 +34,8 @@ _log = logging.getLogger("eviction.drain")
 T = TypeVar("T")
 
 _REMIND_SECONDS: Final = 60.0
-_CORDON_ATTEMPTS: Final = 5
+_CORDON_SECONDS: Final = 15.0
+"""How long all nodes wait for one whose cordon fails although the server answers."""
 
 
 async def cordon(api_client: CallsApi, node: str, /) -> None:
@@ -148,24 +151,27 @@ class _Run:
     async def cordon_all(self, names: list[str]) -> list[str]:
         """Return the nodes that were cordoned. The others are reported as failed."""
         cordoned: list[str] = []
+        clock = asyncio.get_running_loop().time
 
         async def ensure_cordoned(name: str) -> None:
             node, _ = await cluster.read_node(self.api, name)
             if not node.spec.unschedulable:
                 await cordon(self.api, name)
 
+        async def server_answers() -> bool:
+            return bool(cordoned) and await self._attempt(ensure_cordoned, cordoned[0]) is None
+
         async def one(name: str) -> None:
-            refusals = failures = 0
+            refusals, give_up_at = 0, math.inf
             for attempt in itertools.count(1):
                 if (error := await self._attempt(ensure_cordoned, name)) is None:
                     cordoned.append(name)
                     return
                 refusals = refusals + 1 if cluster.is_refusal(error) else 0
-                # An outage is waited for until the deadline, if there is one. One node's trouble is not: all wait for it.
-                failures += self.deadline.remaining() is None or (
-                    bool(cordoned) and await self._attempt(ensure_cordoned, cordoned[0]) is None
-                )
-                failed = error.status == 404 or refusals == cluster.MAX_REFUSALS or failures == _CORDON_ATTEMPTS
+                # An outage is waited for until the deadline, if there is one.
+                outage = self.deadline.remaining() is not None and not await server_answers()
+                give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
+                failed = error.status == 404 or refusals == cluster.MAX_REFUSALS or clock() >= give_up_at
                 problem = NO_SUCH_NODE if error.status == 404 else f"not cordoned: {error}"
                 await self._report(NodeProgress(name, failed=failed, problem=problem))
                 if failed:

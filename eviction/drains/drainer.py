@@ -6,27 +6,22 @@ import asyncio
 import inspect
 import logging
 import math
-from collections.abc import Callable, Collection, Coroutine, Hashable, Iterable, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from eviction.budgets import BudgetIndex, Place
 from eviction.deadline import Deadline
 from eviction.drains import cluster
-from eviction.drains.budget_queue import BudgetQueue
-from eviction.drains.cluster import MAX_REFUSALS, NODES, PODS, Node, Pod
-from eviction.drains.node_state import NodeState, PodState, Rules
+from eviction.drains.cluster import MAX_REFUSALS, NODES, PODS, REQUESTS_AT_ONCE, Node, Pod, run_all
+from eviction.drains.evictor import Evictor
+from eviction.drains.node_state import NodeState, Rules
 from eviction.drains.progress import NodeProgress
-from eviction.drains.watches import Watch
-from eviction.evict import BUDGET_KINDS, evict_node
+from eviction.drains.watches import Watch, last_state
 from eviction.metrics import EvictionMetrics
-from eviction.pass_results import PassResults
-from eviction.pods import read
-from eviction.refusal import Refusal, RefusalKind
 from eviction.requeue import Requeue, soonest
 from eviction.throttle import EvictionThrottle
-from informer.changes import Added, Change, Quarantined, Removed, Updated
+from informer.changes import Change, Quarantined, Removed
 from informer.errors import ApiError
 from informer.factory import InformerFactory
 from informer.objects import KubeObject
@@ -34,9 +29,7 @@ from informer.resource import Resource
 
 _log = logging.getLogger("eviction.drain")
 
-T = TypeVar("T")
 
-REQUESTS_AT_ONCE: Final = 20
 TIME_IS_UP: Final = "time is up"
 NO_SUCH_NODE: Final = "the node does not exist"
 
@@ -49,28 +42,12 @@ _STEP_SECONDS: Final = 30.0
 _FORGET_SECONDS: Final = 600.0
 
 
-class _Group(NamedTuple):
-    """Pods of a node that are throttled together: those of one budget, one that a webhook holds back, or all others.
-
-    With one key for the whole node, each budget that opens would cost a refusal for everything else that blocks the node.
-    """
-
-    node: str
-    budget: Place | None = None
-    pod_uid: str = ""
-
-    @property
-    def key(self) -> Hashable:
-        return self if self.budget or self.pod_uid else self.node
-
-
 @define(eq=False)
 class _Drain:
     """The drain of one node between two steps. Times are on the loop's clock."""
 
     state: NodeState
     lock: asyncio.Lock = field(factory=asyncio.Lock)
-    groups: set[_Group] = field(factory=set)
     step_due: float = math.inf
     expiry: asyncio.TimerHandle | None = None
     read_at: float = -math.inf
@@ -128,16 +105,15 @@ class Drainer:
         for name, given, kind in (("throttle", throttle, EvictionThrottle), ("metrics", metrics, EvictionMetrics)):
             if given is not None and not isinstance(given, kind):
                 raise TypeError(f"{name} is an {kind.__name__}, not {type(given).__name__}")
-        self._api, self._on_wake, self._metrics = factory.api_client, wake, metrics
+        self._api, self._on_wake = factory.api_client, wake
         self._rules = Rules.of(
             force=force, delete_emptydir_data=delete_emptydir_data, pod_selector=pod_selector, grace_period=grace_period
         )
         self._loop = asyncio.get_running_loop()
         self._now = self._loop.time
-        self._throttle = throttle or (metrics.throttle if metrics else EvictionThrottle(clock=self._now))
-        self._budgets = BudgetIndex(self._throttle, wake=self._on_released, metrics=metrics)
-        self._queue = BudgetQueue(self._budgets.headroom, self._step_due, self._on_turn)
+        throttle = throttle or (metrics.throttle if metrics else EvictionThrottle(clock=self._now))
         self._slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
+        self._evictor = Evictor(self._api, throttle, metrics, self._slots, wake=self._wake, step_due=self._step_due)
         self._drains: dict[str, _Drain] = {}
         self._only = None if nodes is None else set(node_names(nodes))
 
@@ -146,7 +122,7 @@ class Drainer:
         few = sorted(self._only) if self._only and len(self._only) <= min(_FEW_NODES, pool / 4) else []
         by_node = [f"spec.nodeName={node}" for node in few] or ["spec.nodeName!="]
         polls = "a drain would not have to poll"
-        waits = f"a drain would use a budget as soon as it opens, instead of asking every {self._throttle.interval:g} s"
+        waits = f"a drain would use a budget as soon as it opens, instead of asking every {throttle.interval:g} s"
         self._pod_watch = Watch(factory, [PODS], by_node, cluster.decode_pod, self._on_pod, polls)
         self._node_watch = Watch(
             factory, [NODES], ["spec.unschedulable=true"], cluster.decode_node, self._on_node, polls
@@ -184,15 +160,15 @@ class Drainer:
                 drain.step_due = min(drain.step_due, self._now() + delay)
                 if self._drains.get(node) is drain:
                     self._forget_in(drain, _FORGET_SECONDS)
-                else:
-                    self._keep_groups(drain, ())
+                elif node not in self._drains:  # forgotten during this step
+                    self._evictor.forget(node)
         return progress
 
     def forget(self, node: str, /) -> None:
         """Give up the drain of a node, which stays cordoned. Ten minutes without a step do the same."""
         if (drain := self._drains.pop(node, None)) is not None:
             self._forget_in(drain, None)
-            self._keep_groups(drain, ())
+            self._evictor.forget(node)
 
     async def _step(self, drain: _Drain, deadline: Deadline) -> NodeProgress:
         state = drain.state
@@ -207,16 +183,16 @@ class Drainer:
         except TimeoutError:
             drain.must_read = True
         if drain.errors or deadline.expired or any(pod.objection for pod in state.pending()):
-            self._keep_groups(drain, drain.groups if drain.errors else (), queued=False)
+            self._evictor.give_way(state.name)
             requeue = Requeue.DONE
         else:
-            requeue = await self._evict(drain, deadline)
+            requeue = await self._evictor.evict(state, deadline)
         progress = state.progress(self._now())
         if drain.errors:
             refused = sum(map(cluster.is_refusal, drain.errors[-MAX_REFUSALS:])) == MAX_REFUSALS
             progress = evolve(progress, problem=str(drain.errors[-1]), failed=refused)
         if deadline.expired:
-            self._keep_groups(drain, ())
+            self._evictor.forget(state.name)
             return timed_out(progress)
         due = max(self._now() + 1, self._budget_watch.retry_at)
         if drain.errors or drain.must_read or state.leaving(self._now()) or not state.pending():
@@ -287,99 +263,12 @@ class Drainer:
             _log.warning("%s", progress.message)
         return progress
 
-    # ------------------------------------------------------------------ evicting
-
-    async def _evict(self, drain: _Drain, deadline: Deadline) -> Requeue:
-        """Run one pass over each group of the node's pods."""
-        node, results = drain.state.name, PassResults(clock=self._now)
-        groups: dict[_Group, list[PodState]] = {}
-        for pod in drain.state.pending():
-            if pod.not_before > self._now():
-                results.add(pod.ref, Requeue.after(pod.not_before - self._now()))
-            elif _held_by_webhook(pod):
-                groups[_Group(node, pod_uid=pod.ref.uid)] = [pod]
-            else:
-                groups.setdefault(_Group(node, self._budgets.budget_of(pod.ref)), []).append(pod)
-        self._keep_groups(drain, groups)
-
-        async def one(group: _Group, pods: list[PodState]) -> None:
-            evict = self._evict_group if group.budget is None else self._evict_in_turn
-            results.add(group, await evict(drain, group, pods, deadline))
-
-        await run_all(one(group, pods) for group, pods in groups.items())
-        return results.requeue
-
-    async def _evict_in_turn(self, drain: _Drain, group: _Group, pods: list[PodState], deadline: Deadline) -> Requeue:
-        """Evict as many pods of one budget as the nodes before this one leave room for."""
-        assert group.budget is not None
-        claim = self._queue.join(group.budget, group.node)
-        claim.pods = len(pods)
-        share = int(min(self._queue.share(group.budget, group.node), len(pods)))
-        for pod in pods[share:]:
-            pod.refusal = Refusal(RefusalKind.BUDGET, "waits for its turn", group.budget[1])
-        if not share:
-            claim.waiting = True
-            return Requeue.DONE
-        claim.waiting, claim.evicting = False, True
-        try:
-            requeue = await self._evict_group(drain, group, pods[:share], deadline)
-        finally:
-            claim.evicting = False
-        rest = [pod for pod in drain.state.pending() if pod in pods and not _held_by_webhook(pod)]
-        # A node with other trouble must not sit on the headroom.
-        claim.pods = len(rest) if all(pod.refusal is None or pod.refusal.kind in BUDGET_KINDS for pod in rest) else 0
-        claim.waiting = claim.pods > 0 and (claim.waiting or requeue == Requeue.DONE)
-        self._queue.offer(group.budget)
-        return requeue
-
-    async def _evict_group(self, drain: _Drain, group: _Group, pods: list[PodState], deadline: Deadline) -> Requeue:
-        """Run `evict_node` over some pods, and return when the throttle allows the next attempt."""
-        for pod in pods:
-            drain.state.on_attempt(pod)
-        async with self._slots:
-            result = await evict_node(
-                self._api,
-                group.key,
-                [pod.ref for pod in pods],
-                throttle=self._throttle,
-                deadline=deadline,
-                budgets=None if group.pod_uid else self._budgets,
-                # Evictions under one budget conflict inside the server, which then sleeps for half a second.
-                concurrency=1 if group.budget else max(1, min(5, REQUESTS_AT_ONCE // (len(self._drains) + 1))),
-                metrics=self._metrics,
-                grace_period=self._rules.grace_period,
-            )
-        for one in result.results:
-            drain.state.on_result(one, self._now())
-        if not result.blocked:
-            return Requeue.DONE if result.denied is None else result.requeue
-        held = [] if group.pod_uid else [pod for pod in pods if _held_by_webhook(pod)]
-        for pod in held:  # it takes its wait along to a group of its own
-            own = _Group(group.node, pod_uid=pod.ref.uid)
-            drain.groups.add(own)
-            if pod.refusal is not None and (permit := self._throttle.acquire(own)):
-                permit.refused(pod.refusal)
-        if (held and group.budget) or any(0 < pod.unauthorized < MAX_REFUSALS for pod in pods):
-            self._throttle.release(group.key)
-            return Requeue.after(1)
-        return result.requeue
-
-    def _keep_groups(self, drain: _Drain, groups: Iterable[_Group], *, queued: bool = True) -> None:
-        """Forget the node's other groups. Unless `queued`, these give up their turns as well."""
-        before, drain.groups = drain.groups, set(groups)
-        for group in before:
-            if group not in drain.groups:
-                self._throttle.forget(group.key)
-                self._budgets.forget(group.key)
-            if group.budget is not None and not (queued and group in drain.groups):
-                self._queue.leave(group.budget, group.node)
+    # ------------------------------------------------------------------ between steps
 
     def _forget_in(self, drain: _Drain, seconds: float | None) -> None:
         if drain.expiry is not None:
             drain.expiry.cancel()
         drain.expiry = None if seconds is None else self._loop.call_later(seconds, self.forget, drain.state.name)
-
-    # ------------------------------------------------------------------ waking
 
     def _step_due(self, node: str) -> float:
         return self._drains[node].step_due if node in self._drains else -math.inf
@@ -389,15 +278,8 @@ class Drainer:
             drain.step_due = min(drain.step_due, self._now())
             self._on_wake(node)
 
-    def _on_released(self, key: Hashable) -> None:
-        self._wake(key.node if isinstance(key, _Group) else str(key))
-
-    def _on_turn(self, node: str, budget: Place) -> None:
-        self._throttle.release(_Group(node, budget))
-        self._wake(node)
-
     def _on_pod(self, change: Change[Pod]) -> None:
-        pod = _latest(change)
+        pod = last_state(change)
         if pod is None or (drain := self._drains.get(pod.spec.node_name)) is None:
             return
         if isinstance(change, Quarantined) or f"{pod.metadata.namespace}/{pod.metadata.name}" in drain.state.unreadable:
@@ -407,7 +289,7 @@ class Drainer:
         self._wake(drain.state.name)
 
     def _on_node(self, change: Change[Node]) -> None:
-        node = _latest(change)
+        node = last_state(change)
         if node is None or (drain := self._drains.get(node.metadata.name)) is None:
             return
         removed = isinstance(change, Removed)  # deleted or uncordoned
@@ -418,36 +300,7 @@ class Drainer:
             self._wake(drain.state.name)
 
     def _on_budget(self, change: Change[dict[str, Any]]) -> None:
-        budget = _latest(change)
-        if isinstance(change, Quarantined):
-            self._budgets.quarantined(budget, change.entry)
-        elif isinstance(change, Removed):
-            self._budgets.drop(budget)
-        else:
-            self._budgets.set(budget, api_version=f"policy/{self._budget_watch.informers[0].resource.version}")
-        if budget is None:
-            return
-        place = (budget["metadata"]["namespace"], budget["metadata"]["name"])
-        self._queue.changed(place)
-        if not isinstance(change, Updated) or _coverage(change.old) != _coverage(budget):
-            for node in self._queue.nodes(place):
-                self._wake(node)
-
-
-def _held_by_webhook(pod: PodState) -> bool:
-    return pod.refusal is not None and pod.refusal.kind is RefusalKind.WEBHOOK_WAIT
-
-
-def _coverage(budget: dict[str, Any]) -> object:
-    """Return the parts of a budget that say which pods need its headroom."""
-    return [read(budget, "spec", name) for name in ("selector", "unhealthyPodEvictionPolicy")]
-
-
-def _latest(change: Change[T]) -> T | None:
-    """Return the last readable state of the object that changed."""
-    if isinstance(change, Added | Removed):
-        return change.object
-    return change.new if isinstance(change, Updated) else change.old
+        self._evictor.on_budget(change, self._budget_watch.informers[0].resource.api_version)
 
 
 def timed_out(progress: NodeProgress) -> NodeProgress:
@@ -460,13 +313,3 @@ def node_names(nodes: str | Iterable[str]) -> list[str]:
     """Return one name or several as a list, checked and without duplicates."""
     several = isinstance(nodes, Iterable) and not isinstance(nodes, str | bytes | Mapping | KubeObject)
     return list(dict.fromkeys(map(cluster.require_node_name, nodes if several else [nodes])))
-
-
-async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    """Run calls side by side. The first exception cancels the others and is raised as it is, not in a group."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(call) for call in calls]
-    except ExceptionGroup as errors:
-        raise errors.exceptions[0] from errors.exceptions[0].__cause__
-    return [task.result() for task in tasks]

@@ -6,12 +6,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from attrs import define, field
 
 from eviction.drains.cluster import is_refusal, retry_delay
-from informer.changes import Change
+from informer.changes import Added, Change, Removed, Updated
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.errors import ApiError, SyncError
 from informer.factory import InformerFactory
@@ -21,6 +21,8 @@ from informer.resource import Resource
 from informer.shared_informer import SharedInformer
 
 _log = logging.getLogger("eviction.drain")
+
+T = TypeVar("T")
 
 _START_SECONDS: Final = 5.0
 _ASK_AGAIN_SECONDS: Final = 300.0
@@ -72,11 +74,11 @@ class Watch:
             except (ApiError, TimeoutError) as error:
                 self.retry_at = clock() + self._failed(error)
                 return
-            self.retry_at = float("inf")
             self.informers = [
                 self._factory.informer(resource, field_selector=selector, decode=self._decode)
                 for selector in self._field_selectors
             ]
+            self.retry_at = float("inf")
             handlers = [informer.add_handler(on_change=self._on_change, name="drain") for informer in self.informers]
             with suppress(TimeoutError, SyncError):
                 async with asyncio.timeout(_START_SECONDS):
@@ -106,3 +108,10 @@ class Watch:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)
         return _ASK_AGAIN_SECONDS
+
+
+def last_state(change: Change[T]) -> T | None:
+    """Return the last readable state of the object that changed."""
+    if isinstance(change, Added | Removed):
+        return change.object
+    return change.new if isinstance(change, Updated) else change.old

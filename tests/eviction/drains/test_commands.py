@@ -285,6 +285,17 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
     assert sum(20 < one.time - began < 249 for one in server.requests) == 8
 
 
+async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
+    """When enough other pods become healthy, an unready one should go at once, though its budget has no headroom."""
+    pod = server.pod(*server.nodes(1))
+    server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    server.budget("web", 0)
+    server.patch(BUDGETS, "web", {"status": {"currentHealthy": 99}})
+    server.later(5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 100}})
+    await drain(api, "n0")
+    assert (server.elapsed, server.refused) == (5.5, 0)
+
+
 async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> None:
     """When a webhook refuses one pod of a budget, it should be asked once per interval, and the others use the headroom."""
     nodes = server.nodes(2)

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from eviction import Deadline, Drainer, EvictionThrottle, Requeue
+from eviction import Deadline, Drainer, EvictionThrottle, NodeProgress, Requeue
 from informer import InformerFactory, KubeObject
 from informer.controller import Context, Manager
-from informer.testing import virtual
+from informer.testing import faults, virtual
 from informer.testing.eviction import BUDGETS
 
-from .simulation import NODES, PODS, Simulation
+from .simulation import EVICTION, NODES, PODS, Simulation
 
 
 @pytest.fixture
@@ -95,11 +95,18 @@ async def test_what_is_remembered(server: Simulation, drainer: Drainer, throttle
         case "forgotten":
             drainer.forget("n0")
     await asyncio.sleep(601 if end == "abandoned" else 6)
-    assert (throttle.snapshot(), drainer._drains, drainer._queue._claims, drainer._budgets._places) == ([], {}, {}, {})
+    evictor = drainer._evictor
+    assert not throttle.snapshot()
+    assert drainer._drains == evictor._groups == evictor._queue._claims == evictor._budgets._places == {}
+
+
+async def step_later(drainer: Drainer, node: str) -> NodeProgress:
+    await asyncio.sleep(0.5)
+    return await drainer.step(node)
 
 
 async def test_a_node_that_gets_no_more_steps(server: Simulation, drainer: Drainer, woken: list[str]) -> None:
-    """When the operator drops the first node of a budget without saying so, the second should get the headroom."""
+    """When the operator drops the first node of a budget without saying so, the second should get the headroom, and keep it."""
     server.budget("web", 0)
     for node in server.nodes(2):
         server.pod(node)
@@ -107,7 +114,9 @@ async def test_a_node_that_gets_no_more_steps(server: Simulation, drainer: Drain
     server.budget("web", 1)
     await asyncio.sleep(3.1)
     assert "n1" in woken
-    assert (await drainer.step("n1")).evicted == ("default/web-1",)
+    server.faults.add(EVICTION, faults.Delay(1))
+    second, first = await asyncio.gather(drainer.step("n1"), step_later(drainer, "n0"))
+    assert (first.evicted, second.evicted, server.refused) == ((), ("default/web-1",), 0)
 
 
 async def test_a_failed_node_goes_on(server: Simulation, drainer: Drainer, woken: list[str]) -> None:
