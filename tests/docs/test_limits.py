@@ -19,7 +19,7 @@ from informer import (
     waiting,
 )
 from informer.cache import backoff, reflector_state
-from informer.controller import Backoff, LeaderElector, Manager
+from informer.controller import Backoff, LeaderElector, Manager, history
 from informer.degraded import quarantine_log
 from informer.testing import FakeListerWatcher, run
 from tests.docs.pages import page, tables
@@ -103,6 +103,10 @@ EXPECTED: dict[str, dict[str, str]] = {
         "one run": f"{default(Manager.controller, 'timeout'):g} s",
         "delay after a failed run": f"{Backoff().initial:g} s doubling to {Backoff().maximum:g} s, each plus up to "
         f"{100 * Backoff().jitter:g} % at random",
+        "runs for one key": f"{history.RUNS_PER_SECOND} a second",
+        "rest of a key whose writes are undone": f"as after a failed run, at most {history.QUARREL_SECONDS:g} s",
+        "one write, with its waits for a Retry-After": f"{timeouts.ONE_OBJECT:g} s",
+        "a longer Retry-After holds back the key": f"at most {history.MAX_RETRY_AFTER:g} s",
         "runs may go on after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
         "a standby takes over after a crash": f"{default(LeaderElector, 'lease_duration')} s",
         "a leader that cannot renew its lease stops": f"after {default(LeaderElector, 'renew_deadline'):g} s",
