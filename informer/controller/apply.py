@@ -68,6 +68,10 @@ class Apply:
         self._adds_owner = owned and not shared and "ownerReferences" not in metadata and not self._is_own_object
         if self._adds_owner:
             require_namespace_of_owner(resource, self.key, run.object.key)
+        is_empty = _is_only_a_name(self._body)
+        self._withdraws = shared and is_empty
+        # A guarded write depends on whose object it is, so it carries the version on which that was decided.
+        self._guarded = self._adds_owner or bool(references_of(body)) or (adopt is False and not is_empty)
         self._preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
         name = run.writer.name
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
@@ -82,34 +86,23 @@ class Apply:
         if known and self._is_unchanged(known):
             return known
         self._uid = self._uid or (known.uid if known else "")
-        is_empty = not wanted and _is_only_a_name(self._body)
-        guarded = bool(wanted) or (self._adopt is False and not is_empty)
-        withdraws = self._shared and is_empty
-        remembered = last.uncached if last and guarded else None
-        if known:
-            # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
-            only_controller = [one.controller for one in known.metadata.owner_references] == [True]
-            must_read = guarded and not only_controller and not managed_fields.entries(known)
-        else:
-            must_read, known = withdraws or self._is_own_object, remembered
-        if must_read or (guarded and self._preconditions):
-            known = await self._read()
-
+        known = await self._first_state(known, last)
+        remembered = last and last.uncached  # only a guess, which proves no write needless
         conflicts = 0
         while True:
             self._require_same(known)
-            if known is None and withdraws:
+            if known is None and self._withdraws:
                 return KubeObject.parse(encode(self._body))
             if known and known is not remembered and self._is_unchanged(known):
                 return known
             adopts = (
                 known
-                and guarded
+                and self._guarded
                 and await ownership.needs_adoption(
                     run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
                 )
             )
-            exact = guarded and (known is None or conflicts < _EXACT_ATTEMPTS or run.finalizing)
+            exact = self._guarded and (known is None or conflicts < _EXACT_ATTEMPTS or run.finalizing)
             owners = await self._safe_owners(wanted, known, exact=exact)
             try:
                 found = await self._send(known, owners, exact=exact)
@@ -145,6 +138,20 @@ class Apply:
 
     def _last(self) -> Record | None:
         return self._run.history.last((self._resource, self.key, self._manager))
+
+    async def _first_state(self, known: KubeObject | None, last: Record | None) -> KubeObject | None:
+        """Return the state to decide on first. The server is asked only where it would not refuse a wrong guess."""
+        if known is None and (self._withdraws or self._is_own_object):  # these must not create it
+            return await self._read()
+        if not self._guarded:
+            return known
+        if self._preconditions:
+            return await self._read()
+        if known is None:
+            return last.uncached if last else None
+        # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
+        only_controller = [one.controller for one in known.metadata.owner_references] == [True]
+        return known if only_controller or managed_fields.entries(known) else await self._read()
 
     def _is_unchanged(self, known: KubeObject) -> bool:
         """True when the last apply had this body, and its fields are as it left them."""

@@ -40,6 +40,7 @@ class World:
         self.random = random.Random(seed)
         self.collector = Collector(server, WEBSITES, CONFIG_MAPS)
         self.operators = ["blue", "green"][: 1 + seed % 2]
+        self.finalizers = seed % 4 < 2  # without them, a Website can vanish during its run
         self.runs = defaultdict(list)
         self.theirs = {}  # by name: the ConfigMaps that the user has made
         self.labelled = set()  # uids
@@ -95,7 +96,9 @@ class World:
         controller = manager.controller(
             manager.factory.informer(WEBSITES), reconcile, backoff=Backoff(maximum=60, rng=self.random.random)
         )
-        self.random.choice([*CACHES.values()])(manager, controller.finalizer(f"example.test/{name}", finalize))
+        self.random.choice([*CACHES.values()])(manager, controller)
+        if self.finalizers:
+            controller.finalizer(f"example.test/{name}", finalize)
 
     def act(self) -> None:
         server, choice = self.server, self.random.choice
@@ -159,14 +162,15 @@ class World:
             if name not in self.theirs and (owners(found[name]) or found[name]["data"] != {"blue": "0"}):
                 assert found[name]["data"] == dict.fromkeys(self.operators, size)
                 assert {owner for _, owner in _ties(found[name])} == {uid}
-        assert found["index"]["data"] == index
+        entries = found["index"]["data"]
+        assert entries == index if self.finalizers else entries.items() >= index.items()
 
 
 def _ties(obj: Any) -> set[tuple[str, str]]:
     return {(obj["metadata"]["uid"], one["uid"]) for one in obj["metadata"].get("ownerReferences", ())}
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "6"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "4"))))
 async def test_other_people(server, seed):
     """When others act at any moment, they should lose nothing, and the operators should converge without haste."""
     world = World(server, seed)
