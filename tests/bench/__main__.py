@@ -9,13 +9,28 @@ import platform
 import shutil
 import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
 from tests.bench import chart, report
-from tests.bench.rows import CLUSTER, COUNTED, KEYS, OTHERS, QUARANTINED, READS, TABLE
+from tests.bench.measure import Bursts
+from tests.bench.rows import (
+    CLUSTER,
+    COUNTED,
+    KEYS,
+    LARGE_OBJECTS,
+    MANY_OBJECTS,
+    OTHERS,
+    PAIRS,
+    QUARANTINED,
+    QUIET,
+    RATES,
+    READS,
+    TABLE,
+    Row,
+)
 from tests.bench.runs import LeftOutError, compare, measure, once, serving
 
 JSON, PAGE, CHART = "performance-results.json", "performance.md", "performance.svg"
@@ -36,28 +51,22 @@ def main() -> None:
     page = options.out / PAGE
     if page.exists():
         page.write_text(report.put_into(page.read_text(), table))
-    if "table" in results:
+    if results.keys() & {"real", "table"}:
         (options.out / CHART).write_text(chart.draw(results))
     print(table)
 
 
-def _compared(options: argparse.Namespace) -> dict[str, Any]:
-    size = {"objects": options.objects, "events": options.events, "runs": options.runs}
-    return {**size, "rows": compare(TABLE, **size)}
+def _part(rows: Sequence[Row], objects: int, bursts: Bursts, runs: int, real: Sequence[str] = ()) -> dict[str, Any]:
+    return {"objects": objects, "bursts": bursts, "runs": runs, "rows": compare(rows, objects, bursts, runs, real)}
 
 
-def _others(options: argparse.Namespace) -> dict[str, Any]:
-    size = {"objects": options.objects, "events": min(options.events, 2_000), "runs": 1}
-    return {**size, "rows": compare(OTHERS, **size)}
-
-
-def _cluster(options: argparse.Namespace) -> dict[str, Any]:
-    size = {"objects": options.cluster, "events": min(options.events, options.cluster), "runs": 1}
-    return {**size, "rows": compare(CLUSTER, **size)}
+def _bursts(options: argparse.Namespace, *rates: int) -> Bursts:
+    return [[rate, round(rate * options.seconds)] for rate in rates]
 
 
 def _instructions(_: argparse.Namespace) -> dict[str, Any]:
-    size, rows = {"objects": 1_000, "events": 400}, []
+    size: dict[str, Any] = {"objects": 1_000, "bursts": [[RATES[-1], 1_000]]}
+    rows: list[dict[str, Any]] = []
     if shutil.which("valgrind") is None:
         return {**size, "rows": rows, "left_out": "valgrind is not installed"}
     with serving(size["objects"]) as server:
@@ -84,11 +93,14 @@ def _calls(options: argparse.Namespace) -> dict[str, Any]:
 
 
 PARTS: dict[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
-    "table": _compared,
+    "real": lambda options: _part(PAIRS, options.objects, _bursts(options, QUIET, *RATES), options.runs, options.real),
+    "table": lambda options: _part(TABLE, options.objects, _bursts(options, *RATES), options.runs),
     "instructions": _instructions,
-    "others": _others,
+    "others": lambda options: _part(OTHERS, options.objects, _bursts(options, RATES[0]), 1),
     "calls": _calls,
-    "cluster": _cluster,
+    "large": lambda _: _part(LARGE_OBJECTS, 1_000, [], 1),
+    "many": lambda _: _part(MANY_OBJECTS, 100_000, [], 1),
+    "cluster": lambda options: _part(CLUSTER, options.cluster, [], 1),
 }
 
 
@@ -100,17 +112,23 @@ def _options() -> argparse.Namespace:
         "--part",
         action="append",
         choices=PARTS,
-        help="may be repeated: the table's ten rows (the default); the instructions of those in Python; other rows; single calls;"
-        " a large cluster, which takes 3 GB",
+        help="may be repeated: a real server; all rows on a generated one (the default); their instructions; other rows; single calls;"
+        " the peak of large objects, and of many; a large cluster, which takes 3 GB",
+    )
+    parser.add_argument(
+        "--real", nargs=2, metavar=("KUBECONFIG", "ETCD_URL"), help="an empty cluster that is thrown away afterwards"
     )
     parser.add_argument("--objects", type=int, default=10_000, help="default: 10,000")
-    parser.add_argument("--events", type=int, default=5_000, help="about a thousand a second; default: 5,000")
+    parser.add_argument("--seconds", type=float, default=3.0, help="of events at each rate; default: 3")
     parser.add_argument("--runs", type=int, default=3, help="of each row; default: 3")
     parser.add_argument("--cluster", type=int, default=500_000, help="objects of the large cluster; default: 500,000")
     parser.add_argument(
         "--out", type=Path, default=Path("build/bench"), help="keeps the parts of earlier runs; docs for the page"
     )
-    return parser.parse_args()
+    options = parser.parse_args()
+    if ("real" in (options.part or ())) != bool(options.real):
+        parser.error("--part real and --real KUBECONFIG ETCD_URL go together")
+    return options
 
 
 def _machine() -> dict[str, Any]:

@@ -6,9 +6,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Literal, TypeAlias
 from xml.sax.saxutils import escape
 
-Bar: TypeAlias = tuple[str, float, Literal["ours", "peer"]]
+from tests.bench.report import delay, shortfall
 
-_WIDTH, _LABELS, _LINE = 760, 250, 24
+Bar: TypeAlias = tuple[str, float, Literal["ours", "peer"], str]
+
+_WIDTH, _LABELS, _LINE = 760, 190, 24
 _HEAD = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" role="img" aria-labelledby="t" \
 font-family="system-ui, sans-serif" font-size="13">
   <title id="t">CPU time and memory of an informer, beside client-go</title>
@@ -30,32 +32,37 @@ _COMPARED: Sequence[tuple[str, str, Literal["ours", "peer"]]] = (
 
 
 def draw(results: dict[str, Any]) -> str:
-    """The chart of what was measured: the table's main rows, and the large cluster."""
+    """The chart of what was measured: the main rows, on the real server if there was one."""
     lines, y = [], 0
     for title, unit, bars in _groups(results):
-        longest = max(value for _, value, _ in bars)
+        longest = max(value for _, value, *_ in bars)
         y += _LINE * 3 // 2
         lines.append(f'  <text class="title" x="{_LABELS}" y="{y}">{escape(title)}</text>')
-        for label, value, kind in bars:
+        for label, value, kind, note in bars:
             y += _LINE
-            length = round((_WIDTH - _LABELS - 90) * value / longest, 1)
+            length = round((_WIDTH - _LABELS - 270) * value / longest, 1)
             number = f"{value:,.0f}" if value >= 10 else f"{value:.1f}"
             lines += [
                 f'  <text class="label" x="{_LABELS - 8}" y="{y}">{escape(label)}</text>',
                 f'  <rect class="{kind}" x="{_LABELS}" y="{y - 8}" width="{length}" height="16"/>',
-                f'  <text x="{_LABELS + length + 6}" y="{y}">{number} {unit}</text>',
+                f'  <text x="{_LABELS + length + 6}" y="{y}">{number} {unit}{note}</text>',
             ]
     return "\n".join([_HEAD.format(width=_WIDTH, height=y + _LINE).rstrip(), *lines, "</svg>", ""])
 
 
 def _groups(results: dict[str, Any]) -> Iterator[tuple[str, str, Sequence[Bar]]]:
-    rows = {row["row"]: row for row in results["table"]["rows"] if "objects" in row}
+    part = results.get("real") or results["table"]
+    rows = {row["row"]: row for row in part["rows"] if "objects" in row}
     compared = [(rows[name], label, kind) for name, label, kind in _COMPARED if name in rows]
-    yield "CPU per listed object", "µs", [(label, row["objects"]["cpu_us"], kind) for row, label, kind in compared]
-    yield "CPU per event", "µs", [(label, row["events"]["cpu_us"], kind) for row, label, kind in compared]
-    yield "Memory per object", "kB", [(label, row["objects"]["resident"] / 1e3, kind) for row, label, kind in compared]
-    if cluster := results.get("cluster"):
-        count, large = cluster["objects"], [row for row in cluster["rows"] if "objects" in row]
-        for what, unit, key, scale in (("CPU until synced", "s", "cpu_us", 1e6), ("Memory", "GB", "resident", 1e9)):
-            bars: list[Bar] = [(row["row"], row["objects"][key] * count / scale, "ours") for row in large]
-            yield f"{what}, {count:,} pods", unit, bars
+    yield "CPU per listed object", "µs", [(label, row["objects"]["cpu_us"], kind, "") for row, label, kind in compared]
+    for rate, _ in part["bursts"]:
+        bars: list[Bar] = []
+        for row, label, kind in compared:
+            costs = row[f"{rate}"]
+            bars.append((label, costs["cpu_us"], kind, f"{shortfall(costs, rate)}, delay {delay(costs)} ms"))
+        yield f"CPU per event at {rate:,} a second (delay: median / 99th percentile)", "µs", bars
+    yield (
+        "Memory per object",
+        "kB",
+        [(label, row["objects"]["resident"] / 1e3, kind, "") for row, label, kind in compared],
+    )

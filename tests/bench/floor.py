@@ -1,4 +1,4 @@
-"""The floor: what a Python process pays to receive the server's bytes over TLS and to keep them, and nothing else."""
+"""What a Python process pays to receive the server's bytes over TLS and to keep them, each event as it comes, and nothing else."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Any
 
 import yaml
 
-from tests.bench.measure import begin, bring_updates
+from tests.bench.measure import Bursts, begin, bring_updates
 from tests.bench.objects import FIRST_VERSION
 
 
-async def measure(kubeconfig: str, go: str, objects: int, events: int, *, path: str) -> dict[str, Any]:
+async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts, *, path: str) -> dict[str, Any]:
     """Costs per object of one LIST, and per event of a WATCH."""
     cluster = yaml.safe_load(Path(kubeconfig).read_text())["clusters"][0]["cluster"]  # noqa: ASYNC240 - nothing else runs
     context = ssl.create_default_context(cafile=cluster["certificate-authority"])
@@ -24,12 +24,14 @@ async def measure(kubeconfig: str, go: str, objects: int, events: int, *, path: 
         _get(connection, path)
         _keep(connection, kept, b"\r\n0\r\n\r\n")
         result = {"objects": span.costs(objects)}
-        if events:
-            _get(connection, f"{path}?watch=true")
+        _get(connection, f"{path}?watch=true")
+        last = FIRST_VERSION + objects
+        for rate, events in bursts:
+            last += events
             span = await begin()
-            bring_updates(go, events)
-            _keep(connection, kept, b'"resourceVersion":"%d"' % (FIRST_VERSION + objects + events))
-            result["events"] = span.costs(events)
+            bring_updates(go, rate, events)
+            _keep(connection, kept, b'"resourceVersion":"%d"' % last)
+            result[f"{rate}"] = span.costs(events)
     return result
 
 

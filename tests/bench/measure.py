@@ -10,11 +10,14 @@ import resource
 import selectors
 import subprocess
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
+
+Bursts = Sequence[Sequence[int]]
+"""The updates of a run, one burst after the other: how many a second, and how many in all."""
 
 COUNTING = "INFORMER_BENCH_COUNTING"
 """The environment variable that is set in a process under callgrind."""
@@ -113,12 +116,11 @@ async def begin() -> Span:
     return Span()
 
 
-def bring_updates(go: str, count: int) -> None:
-    """Ask the server for so many updates. Under callgrind a client is slow, and they wait until it has read the one before."""
-    pause = 0.05 if COUNTING in os.environ else 0.001
+def bring_updates(go: str, rate: int, count: int) -> None:
+    """Ask the server for so many updates, at `rate` a second."""
     url = urlsplit(go)
     connection = HTTPConnection(url.netloc)  # urllib's openers cost as much as hundreds of events
-    connection.request("GET", f"{url.path}?k={count}&pause={pause}")
+    connection.request("GET", f"{url.path}?rate={rate}&count={count}")
     connection.getresponse().read()
     connection.close()
 

@@ -6,7 +6,9 @@ digits like those of an old cluster. Its numbers of several nines are replaced b
 
 from __future__ import annotations
 
+import base64
 import json
+import random
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol
@@ -177,3 +179,5 @@ PODS = JsonFormat.of("v1", "Pod", _POD)
 PODS_PROTOBUF = ProtobufFormat.of("Pod", _PROTOBUF)
 PODS_METADATA = JsonFormat.of("meta.k8s.io/v1", "PartialObjectMetadata", {"metadata": _POD["metadata"]})
 WORKLOADS = JsonFormat.of("bench.example.com/v1", "Workload", _WORKLOAD, sort=True)
+_RELEASE = base64.b64encode(random.Random(0).randbytes(185_000)).decode()
+SECRETS = JsonFormat.of("v1", "Secret", {"metadata": _POD["metadata"], "data": {"release": _RELEASE}})

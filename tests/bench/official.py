@@ -10,14 +10,14 @@ from kubernetes.client import CoreV1Api
 from kubernetes.config import new_client_from_config
 from kubernetes.informer import ADDED, MODIFIED, SharedInformer
 
-from tests.bench.measure import begin, bring_updates
+from tests.bench.measure import Bursts, begin, bring_updates
 from tests.bench.objects import FIRST_VERSION
 
 
-async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[str, Any]:
+async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:
     """Costs per object until handled, and per event. It has no paging."""
     listed, caught_up = threading.Event(), threading.Event()
-    seen, last = [0], f"{FIRST_VERSION + objects + events}"
+    seen, last = [0], FIRST_VERSION + objects
 
     def added(_: Any) -> None:
         seen[0] += 1
@@ -25,7 +25,7 @@ async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[s
             listed.set()
 
     def modified(pod: Any) -> None:
-        if pod.metadata.resource_version == last:
+        if pod.metadata.resource_version == f"{last}":
             caught_up.set()
 
     pods = CoreV1Api(new_client_from_config(kubeconfig))
@@ -36,10 +36,12 @@ async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[s
     informer.start()
     await asyncio.to_thread(listed.wait)
     result = {"objects": span.costs(objects)}
-    if events:
+    for rate, events in bursts:
+        last += events
+        caught_up.clear()
         span = await begin()
-        await asyncio.to_thread(bring_updates, go, events)
+        await asyncio.to_thread(bring_updates, go, rate, events)
         await asyncio.to_thread(caught_up.wait)
-        result["events"] = span.costs(events)
+        result[f"{rate}"] = span.costs(events)
     informer.stop()
     return result

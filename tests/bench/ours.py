@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
 from typing import Any, Literal
 
@@ -15,7 +16,6 @@ from informer import (
     DegradedListerWatcher,
     InformerOptions,
     KubeObject,
-    ListerWatcher,
     ListOptions,
     Page,
     Resource,
@@ -25,11 +25,15 @@ from informer import (
     connect,
 )
 from informer.client.shard import hash_uid
-from tests.bench.measure import begin, bring_updates
+from tests.bench.measure import Bursts, begin, bring_updates
 from tests.bench.objects import FIRST_VERSION, uid
 
 PODS = Resource("", "v1", "pods", kind="Pod")
-RESOURCES = {"pods": PODS, "workloads": Resource("bench.example.com", "v1", "workloads", kind="Workload")}
+RESOURCES = {
+    "pods": PODS,
+    "secrets": Resource("", "v1", "secrets", kind="Secret"),
+    "workloads": Resource("bench.example.com", "v1", "workloads", kind="Workload"),
+}
 CHECKS = (checks.duration("spec.nodeDrainTimeout"), checks.duration("spec.nodeVolumeDetachTimeout"))
 
 
@@ -110,7 +114,12 @@ def _model_decoder(api: ApiClient) -> Callable[[KubeObject], object]:
     return lambda obj: api._ApiClient__deserialize(obj.to_dict(), "V1Pod")  # type: ignore[attr-defined]
 
 
-DECODERS = {"msgspec": _msgspec_decoder, "attrs": _attrs_decoder, "V1Pod": _model_decoder}
+DECODERS = {
+    "msgspec": _msgspec_decoder,
+    "attrs": _attrs_decoder,
+    "V1Pod": _model_decoder,
+    "name": lambda _: lambda obj: obj.name,
+}
 
 
 class _GuardedShard(Shard):
@@ -122,21 +131,21 @@ class _GuardedShard(Shard):
 class _Unpaged:
     """A source that asks for everything in one answer, whatever the reflector prefers."""
 
-    def __init__(self, source: ListerWatcher[KubeObject]) -> None:
+    def __init__(self, source: ApiListerWatcher) -> None:
         self.resource, self.watch, self._list = source.resource, source.watch, source.list
 
-    async def list(self, options: ListOptions, /) -> Page[KubeObject]:
-        return await self._list(attrs.evolve(options, limit=None))
+    async def list(self, options: ListOptions, /, *, on_item: Any = None) -> Page[KubeObject]:
+        return await self._list(attrs.evolve(options, limit=None), on_item=on_item)
 
 
 async def measure(
     kubeconfig: str,
     go: str,
     objects: int,
-    events: int,
+    bursts: Bursts,
     *,
     context: str | None = None,
-    resource: Literal["pods", "workloads"] = "pods",
+    resource: Literal["pods", "secrets", "workloads"] = "pods",
     source: dict[str, Any] | None = None,
     shard: Sequence[int] = (),
     foreign: int = 0,
@@ -145,6 +154,7 @@ async def measure(
     lists: Literal["paged", "unpaged", "streamed"] = "paged",
     handlers: int = 1,
     indexes: int = 0,
+    relist: bool = False,
 ) -> dict[str, Any]:
     """Costs per object until synced and handled, and per event until the last handler has heard of it.
 
@@ -152,11 +162,14 @@ async def measure(
         context: of the kubeconfig; None for TLS.
         source: more arguments for `ApiListerWatcher`.
         shard: index and total, for one replica of several.
-        foreign: be one replica of so many, on a server that does not select; nearly all events are those of others.
+        foreign: be one replica of so many, on a server that does not select; nearly all events are those of others. One burst only.
+        relist: also measure a second list.
     """
     loop = asyncio.get_running_loop()
     handled, caught_up = loop.create_future(), loop.create_future()
-    last = f"{FIRST_VERSION + objects + events}"
+    events = sum(count for _, count in bursts)
+    last = f"{FIRST_VERSION + objects + events}" if foreign else None
+    times: dict[str, float] = {}
     async with connect(kubeconfig, context) as api:
         more = dict(source or {})
         expected = objects
@@ -181,7 +194,8 @@ async def measure(
                 handled.set_result(None)
 
         def updated(_: Any, new: Any) -> None:
-            if _version(new) == last:
+            times[version := _version(new)] = time.time()
+            if len(times) == events or version == last:
                 caught_up.set_result(None)
 
         for number in range(handlers - 1):
@@ -193,13 +207,18 @@ async def measure(
         async with informer:
             await informer.wait_for_sync()
             await handled
-            result = {"objects": span.costs(objects)}
-            if events:
+            result: dict[str, Any] = {"objects": span.costs(objects)}
+            if relist:
+                span = await begin()
+                await informer.relist()
+                result["relist"] = span.costs(objects)
+            for rate, events in bursts:
+                times, caught_up = {}, loop.create_future()
                 await asyncio.sleep(0.1)  # a turn of its own for the span, and the watch is open
                 span = await begin()
-                await asyncio.to_thread(bring_updates, go, events)
+                await asyncio.to_thread(bring_updates, go, rate, events)
                 await caught_up
-                result["events"] = span.costs(events)
+                result[f"{rate}"] = {**span.costs(events), "handled": times}
     return result
 
 

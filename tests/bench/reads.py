@@ -193,7 +193,8 @@ async def controller(keys: int) -> dict[str, Any]:
         for handler in informer.handlers:
             await handler.wait_for_sync()
         began = time.thread_time()
-        running = asyncio.create_task(one.run(Mock()))
+        running = asyncio.create_task(one.run(Mock(informers=lambda: [informer])))
+        running.add_done_callback(lambda _: ended.set())  # or its failure would be a hang
         await ended.wait()
         spent = time.thread_time() - began
         one.shut_down()

@@ -1,11 +1,11 @@
-"""The ten rows as a table in Markdown, for a terminal and for the documentation alike."""
+"""The figures as tables in Markdown, for a terminal and for the documentation alike."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-_HEADS = ("", "µs", "× client-go", "instructions", "bytes", "µs", "× client-go", "instructions")
+_SERVERS = {"real": "On a real API server", "table": "On the generated server"}
 
 
 def put_into(page: str, tables: str) -> str:
@@ -18,45 +18,61 @@ def put_into(page: str, tables: str) -> str:
 
 
 def document(results: dict[str, Any]) -> str:
-    """What was measured of the table and of the large cluster."""
+    """A table for each server, and one of the large lists."""
     lines: list[str] = []
-    if table := results.get("table"):
-        counted = {row["row"]: row for row in results.get("instructions", {}).get("rows", [])}
-        lines += [_line(_HEADS), _line(["---", *["--:"] * (len(_HEADS) - 1)])]
-        lines.append(_line(["", "**per object**", "", "", "", "**per event**", "", ""]))
-        lines += [_row(row, counted.get(row["row"], {})) for row in table["rows"]]
+    for name, title in _SERVERS.items():
+        if part := results.get(name):
+            rates = [rate for rate, _ in part["bursts"]]
+            heads = ["listed object, µs", "bytes kept"]
+            heads += [head for rate in rates for head in (f"event at {rate:,}/s, µs", "delay, ms")]
+            lines += _table(title, heads, [(row, _costs(row, rates)) for row in part["rows"]])
+            lines += [f"Medians of {part['runs']} runs with {part['objects']:,} objects. {_where(part['machine'])}", ""]
+    if parts := [results[name] for name in ("large", "many", "cluster") if name in results]:
+        heads = ["objects", "CPU, s", "kept, MB", "peak above that, MB", "in a relist, MB", "longest turn, ms"]
+        rows = [(row, _large(row, part["objects"])) for part in parts for row in part["rows"]]
         lines += [
+            *_table("Large lists", heads, rows),
+            f"One run on the generated server. {_where(parts[-1]['machine'])}",
             "",
-            f"Medians of {table['runs']} runs with {table['objects']:,} objects and {table['events']:,} events.",
         ]
-        lines += [_where(table["machine"]), ""]
-    if cluster := results.get("cluster"):
-        lines += [_line(("", "objects", "CPU until synced", "resident", "at most")), _line(["---", *["--:"] * 4])]
-        lines += [_large(row, cluster["objects"]) for row in cluster["rows"]]
-        lines += ["", _where(cluster["machine"]), ""]
     return "\n".join(lines)
 
 
-def _row(row: dict[str, Any], counted: dict[str, Any]) -> str:
-    if "left_out" in row:
-        return _line([row["row"], f"left out: {row['left_out']}", *[""] * (len(_HEADS) - 2)])
-    cells = [row["row"]]
-    for part in ("objects", "events"):
-        costs = row.get(part, {})
-        cells += [_number(costs.get("cpu_us")), _number(costs.get("x_peer"), 2)]
-        cells.append(_number(counted.get(part, {}).get("instructions")))
-        if part == "objects":
-            cells.append(_number(costs.get("resident")))
-    return _line(cells)
+def _table(title: str, heads: Sequence[str], rows: Iterable[tuple[dict[str, Any], Iterator[str]]]) -> list[str]:
+    lines = [f"## {title}", "", _line(["", *heads]), _line(["---", *["--:"] * len(heads)])]
+    for row, cells in rows:
+        shown = [f"left out: {row['left_out']}", *[""] * (len(heads) - 1)] if "left_out" in row else cells
+        lines.append(_line([row["row"], *shown]))
+    return [*lines, ""]
 
 
-def _large(row: dict[str, Any], objects: int) -> str:
-    if "left_out" in row:
-        return _line([row["row"], f"left out: {row['left_out']}", "", "", ""])
-    costs = row["objects"]
-    seconds = costs["cpu_us"] * objects / 1e6
-    sizes = [f"{costs[key] * objects / 1e9:.2f} GB" for key in ("resident", "peak")]
-    return _line([row["row"], f"{objects:,}", f"{seconds:.0f} s", *sizes])
+def _costs(row: dict[str, Any], rates: Iterable[int]) -> Iterator[str]:
+    yield from (_cpu(row["objects"]), _number(row["objects"]["resident"]))
+    for rate in rates:
+        yield _cpu(row[f"{rate}"]) + shortfall(row[f"{rate}"], rate)
+        yield delay(row[f"{rate}"])
+
+
+def _cpu(costs: dict[str, float]) -> str:
+    return _number(costs["cpu_us"]) + (f" ({costs['x_peer']:.2f} ×)" if "x_peer" in costs else "")
+
+
+def shortfall(costs: dict[str, float], rate: int) -> str:
+    """The rate that was reached, where it is not the one asked for."""
+    return f" at {costs['rate']:,.0f}/s" if costs.get("rate", rate) < 0.95 * rate else ""
+
+
+def delay(costs: dict[str, float]) -> str:
+    """Its median and its 99th percentile, where they were measured."""
+    return " / ".join(_number(costs[key], int(costs[key] < 10)) for key in ("median_ms", "p99_ms") if key in costs)
+
+
+def _large(row: dict[str, Any], objects: int) -> Iterator[str]:
+    first, again, millions = row["objects"], row.get("relist"), objects / 1e6
+    yield from (f"{objects:,}", _number(first["cpu_us"] * millions, 1), _number(first["resident"] * millions))
+    yield _number((first["peak"] - first["resident"]) * millions)
+    yield _number(again and again["peak"] * millions)
+    yield _number(max(first["turn_ms"], (again or first)["turn_ms"]))
 
 
 def _where(machine: dict[str, Any]) -> str:

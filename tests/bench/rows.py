@@ -1,4 +1,4 @@
-"""What is measured: the ten rows of the page, and the others."""
+"""What is measured: the rows of the page, and the others."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Row:
 
     Attributes:
         name: as shown.
-        spec: what `tests.bench.worker` is given beside the server; for `client-go` its options.
+        spec: what `tests.bench.worker` is given beside the server.
         peer: the row that it is compared with, run by run.
     """
 
@@ -32,12 +32,14 @@ def _pods(name: str, **spec: Any) -> Row:
 
 DYNAMIC = Row(
     "custom resources: client-go, dynamic",
-    {"row": "client-go", "options": "-mode dynamic -group bench.example.com -resource workloads"},
+    {"row": "client-go", "mode": "dynamic", "resource": "workloads"},
 )
-PROTOBUF = Row("pods: client-go, typed, protobuf", {"row": "client-go", "options": "-mode typed -proto"})
+PROTOBUF = Row("pods: client-go, typed, protobuf", {"row": "client-go", "mode": "protobuf"})
 PLAIN = _custom("custom resources: informer")
 CHECKED = _custom("custom resources: informer, two checks", checked=True)
+PODS = _pods("pods: informer")
 
+PAIRS = (CHECKED, DYNAMIC, PODS, PROTOBUF)
 TABLE = (
     Row(
         "custom resources: receive and keep the bytes",
@@ -47,17 +49,17 @@ TABLE = (
     CHECKED,
     DYNAMIC,
     Row("pods: receive and keep the bytes", {"row": "floor", "path": "/api/v1/pods"}, PROTOBUF.name),
-    _pods("pods: informer"),
+    PODS,
     _pods("pods: informer, `managed_fields=False`", source={"managed_fields": False}),
     _pods("pods: informer, `metadata_only=True`", source={"metadata_only": True}),
     PROTOBUF,
-    Row("pods: client-go, typed, JSON", {"row": "client-go", "options": "-mode typed -json"}, PROTOBUF.name),
+    Row("pods: client-go, typed, JSON", {"row": "client-go", "mode": "json"}, PROTOBUF.name),
     Row("pods: kubernetes-asyncio, `V1Pod` and `Watch`", {"row": "kubernetes-asyncio"}, PROTOBUF.name),
 )
 
 STRIPPED = Row(
     "pods: client-go, typed, protobuf, without managedFields",
-    {"row": "client-go", "options": "-mode typed -proto -strip"},
+    {"row": "client-go", "mode": "protobuf", "strip": True},
 )
 OTHERS = (
     DYNAMIC,
@@ -84,16 +86,32 @@ OTHERS = (
 )
 
 CLUSTER = (
-    Row("one process", {"row": "informer", "source": {"managed_fields": False}}),
+    Row("pods, `managed_fields=False`", {"row": "informer", "source": {"managed_fields": False}}),
     *(
-        Row(f"shard {index} of 4", {"row": "informer", "source": {"managed_fields": False}, "shard": [index, 4]})
+        Row(
+            f"the same, shard {index} of 4",
+            {"row": "informer", "source": {"managed_fields": False}, "shard": [index, 4]},
+        )
         for index in range(4)
     ),
 )
 
-COUNTED = (*(row for row in TABLE if row.spec["row"] in {"floor", "informer"}), PLAIN)
+_TWICE = {"row": "informer", "lists": "unpaged", "relist": True}
+LARGE_OBJECTS = (
+    Row("Secrets of 250 kB in one answer", {**_TWICE, "resource": "secrets"}),
+    Row("the same, `decode` keeps the name", {**_TWICE, "resource": "secrets", "decode": "name"}),
+)
+MANY_OBJECTS = (
+    Row("custom resources, two checks", {**CHECKED.spec, "relist": True}),
+    Row("the same, `managed_fields=False`", {**CHECKED.spec, "relist": True, "source": {"managed_fields": False}}),
+    Row("pods, `metadata_only=True`", {**PODS.spec, "relist": True, "source": {"metadata_only": True}}),
+)
+
+COUNTED = (PODS, PLAIN, CHECKED)
 """The rows whose instructions callgrind counts; Go programs do not run in it."""
 
+QUIET, RATES = 50, (500, 2_000)
+"""Events a second."""
 READS = (10, 1_000, 10_000, 100_000)
 QUARANTINED = (1, 100, 1_000, 10_000)
 KEYS = (10, 1_000, 100_000, 1_000_000)

@@ -12,14 +12,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from urllib.request import urlopen
 
 from attrs import frozen
 
-from tests.bench import peers
-from tests.bench.measure import COUNTING
+from tests.bench.measure import COUNTING, Bursts
 from tests.bench.rows import Row
 
 ROOT = Path(__file__).parents[2]
+PEER = "INFORMER_BENCH_CLIENT_GO"
 SECONDS = 600.0
 """For one run; a row that needs longer is left out."""
 
@@ -36,22 +37,23 @@ class Server:
 
     Attributes:
         kubeconfig: leads to it.
-        go: the URL that brings updates.
+        control: the URL of what brings updates.
     """
 
     kubeconfig: str
-    go: str
+    control: str
 
 
 @contextmanager
-def serving(objects: int) -> Iterator[Server]:
-    """The benchmark's server as a process of its own."""
+def serving(objects: int, real: Sequence[str] = ()) -> Iterator[Server]:
+    """The benchmark's server as a process of its own, or the `real` one with that kubeconfig and that URL of its etcd."""
     with TemporaryDirectory() as directory:
-        command = [sys.executable, "-m", "tests.bench.server", f"{objects}", directory]
+        module, kubeconfig = ("real", real[0]) if real else ("server", f"{directory}/kubeconfig")
+        command = [sys.executable, "-m", f"tests.bench.{module}", f"{objects}", *(real or [directory])]
         with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as server:
             assert server.stdout is not None
             try:
-                yield Server(f"{directory}/kubeconfig", f"http://127.0.0.1:{int(server.stdout.readline())}/go")
+                yield Server(kubeconfig, f"http://127.0.0.1:{int(server.stdout.readline())}")
             finally:
                 server.kill()
 
@@ -66,6 +68,12 @@ def once(spec: dict[str, Any], *, counting: bool = False) -> Any:
     environment = dict(os.environ)
     if spec["row"] == "kubernetes":
         command[0] = environment.get("INFORMER_BENCH_KUBERNETES", command[0])
+    if spec["row"] == "client-go":
+        if PEER not in environment:
+            raise LeftOutError(f"build tests/bench/client-go, and name the program in {PEER}")
+        command = [environment[PEER], json.dumps(spec)]
+        # It begins with a LIST, as we do. A stream is its default, and dearer.
+        environment["KUBE_FEATURE_WatchListClient"] = "true" if spec.get("streamed") else "false"
     if counting:
         options = ["--tool=callgrind", "--instr-atstart=no", "--callgrind-out-file=/dev/null", "--quiet"]
         command = ["valgrind", *options, *command]
@@ -81,28 +89,37 @@ def once(spec: dict[str, Any], *, counting: bool = False) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def measure(row: Row, server: Server, objects: int, events: int, *, counting: bool = False) -> Figures:
-    """One run of a row."""
-    if row.spec["row"] != "client-go":
-        more = {"kubeconfig": server.kubeconfig, "go": server.go, "objects": objects, "events": events}
-        figures: Figures = once({**row.spec, **more}, counting=counting)
-        return figures
-    if (peer := peers.find()) is None:
-        raise LeftOutError("its program is not here; see INFORMER_BENCH_PEERS")
-    try:
-        return peers.client_go(peer, row.spec, server.kubeconfig, server.go, objects, events, seconds=SECONDS)
-    except subprocess.SubprocessError as error:
-        raise LeftOutError(f"{error}") from None
+def measure(row: Row, server: Server, objects: int, bursts: Bursts, *, counting: bool = False) -> Figures:
+    """One run of a row: the figures of its list as `objects`, and those of each burst under its rate."""
+    go = f"{server.control}/{row.spec.get('resource', 'pods')}/go"
+    more = {"kubeconfig": server.kubeconfig, "go": go, "objects": objects, "bursts": bursts}
+    figures: dict[str, Any] = once({**row.spec, **more}, counting=counting)
+    with urlopen(f"{server.control}/written", timeout=SECONDS) as answer:
+        written = json.load(answer)
+    for costs in figures.values():
+        if len(handled := costs.pop("handled", {})) > 1:
+            costs.update(delays(written, handled))
+    return figures
 
 
-def compare(rows: Sequence[Row], objects: int, events: int, runs: int) -> list[dict[str, Any]]:
+def delays(written: dict[str, float], handled: dict[str, float]) -> dict[str, float]:
+    """The delay from write to handler, and the rate that the writer has reached, from the times of each version."""
+    waited = [(at - written[version]) * 1e3 for version, at in handled.items()]
+    percentiles = statistics.quantiles(waited, n=100, method="inclusive")
+    sent = [written[version] for version in handled]
+    return {"median_ms": percentiles[49], "p99_ms": percentiles[98], "rate": (len(sent) - 1) / (max(sent) - min(sent))}
+
+
+def compare(
+    rows: Sequence[Row], objects: int, bursts: Bursts, runs: int, real: Sequence[str] = ()
+) -> list[dict[str, Any]]:
     """Run every row in turn, so often. A ratio is taken between a row and its peer of the same round."""
     found: dict[str, list[Figures]] = {row.name: [] for row in rows}
     notes: dict[str, str] = {}
-    with serving(objects) as server:
+    with serving(objects, real) as server:
         for row in (row for _ in range(runs) for row in rows if row.name not in notes):
             try:
-                found[row.name].append(measure(row, server, objects, events))
+                found[row.name].append(measure(row, server, objects, bursts))
             except LeftOutError as error:
                 notes[row.name] = f"{error}"
             print(row.name, notes.get(row.name) or _short(found[row.name][-1]), file=sys.stderr, flush=True)
@@ -125,4 +142,4 @@ def _summary(mine: list[Figures], peer: list[Figures]) -> dict[str, Any]:
 
 
 def _short(figures: Figures) -> str:
-    return ", ".join(f"{costs['cpu_us']:.0f} µs for each of the {part}" for part, costs in figures.items())
+    return ", ".join(f"{part}: {costs['cpu_us']:.0f} µs" for part, costs in figures.items())

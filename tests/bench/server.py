@@ -1,15 +1,17 @@
 """An API server's LIST and WATCH over generated objects: `python -m tests.bench.server OBJECTS DIRECTORY`.
 
 It writes as kube-apiserver 1.36 does on the wire: over TLS, in records of 4 kB; lists in chunks of 2 kB and compressed for who asks
-for it; each event by itself, `pause` seconds after the one before. `limit`, `sendInitialEvents`, protobuf and `shardSelector` work.
+for it; each event by itself, at a steady rate. `limit`, `sendInitialEvents`, protobuf and `shardSelector` work.
 
-The kubeconfig is `DIRECTORY/kubeconfig`; its context `plain` does without TLS. `GET /go?k=K&pause=0.001`, over plain HTTP at the port that is printed, brings K updates. Every list
-forgets them, since each client is measured from its own list on.
+The kubeconfig is `DIRECTORY/kubeconfig`; its context `plain` does without TLS. Over plain HTTP, at the port that is printed,
+`GET /RESOURCE/go?rate=R&count=N` brings N updates at R a second, and `/written` says when each version was sent. Every list forgets
+them, since each client is measured from its own list on.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import re
 import select
 import ssl
@@ -30,6 +32,7 @@ from tests.bench.objects import (
     PODS,
     PODS_METADATA,
     PODS_PROTOBUF,
+    SECRETS,
     WORKLOADS,
     Format,
     uid,
@@ -55,19 +58,22 @@ class Cluster:
     """So many objects, and the updates of the current run.
 
     Attributes:
-        pause: seconds between two updates.
+        due: when each update is to be sent.
+        written: when it was, by version.
     """
 
     def __init__(self, objects: int) -> None:
         self.objects, self.version = objects, FIRST_VERSION + objects
-        self.pause = 0.0
-        self._updates, self._news = 0, threading.Condition()
+        self.due: list[float] = []
+        self.written: dict[int, float] = {}
+        self._news = threading.Condition()
         self._selected: dict[str, Sequence[int]] = {"": range(objects)}
 
-    def update(self, count: int) -> None:
-        """Let there be so many updates."""
+    def update(self, rate: int, count: int) -> None:
+        """Let there be so many more updates."""
         with self._news:
-            self._updates = count
+            began = time.time()
+            self.due += [began + number / rate for number in range(count)]
             self._news.notify_all()
 
     def select(self, selector: str) -> Sequence[int]:
@@ -81,7 +87,7 @@ class Cluster:
     def has_update(self, number: int) -> bool:
         """Whether there is an update of this number, from 1 on; waits a moment for it."""
         with self._news:
-            return self._news.wait_for(lambda: self._updates >= number, timeout=0.05)
+            return self._news.wait_for(lambda: len(self.due) >= number, timeout=0.05)
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -90,15 +96,18 @@ class _Handler(BaseHTTPRequestHandler):
     cluster: ClassVar[Cluster]
 
     def do_GET(self) -> None:
-        """Answer a LIST, a WATCH or `/go`."""
+        """Answer a LIST, a WATCH, `/go` or `/written`."""
         url = urlsplit(self.path)
         query = {name: values[0] for name, values in parse_qs(url.query).items()}
         resource = url.path.rpartition("/")[2]
         if resource == "go":
-            self.cluster.pause = float(query.get("pause", 0.001))
-            self.cluster.update(int(query["k"]))
+            self.cluster.update(int(query["rate"]), int(query["count"]))
             self._start({"Content-Length": "0"})
-        elif resource not in {"pods", "workloads"}:
+        elif resource == "written":
+            body = json.dumps(self.cluster.written).encode()
+            self._start({"Content-Length": f"{len(body)}"})
+            self._send([body])
+        elif resource not in {"pods", "workloads", "secrets"}:
             self.send_error(404)
         elif query.get("watch", "") in {"1", "true", "True"}:
             self._watch(self._format(resource), query)
@@ -107,8 +116,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _format(self, resource: str) -> Format:
         accept = self.headers["Accept"]
-        if resource == "workloads":
-            return WORKLOADS
+        if resource != "pods":
+            return WORKLOADS if resource == "workloads" else SECRETS
         if "protobuf" in accept:
             return PODS_PROTOBUF
         return PODS_METADATA if "PartialObjectMetadata" in accept else PODS
@@ -120,7 +129,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
     def _list(self, form: Format, query: dict[str, str]) -> None:
-        self.cluster.update(0)
+        self.cluster.due.clear()
         selected = self.cluster.select(query.get("shardSelector", ""))
         start, version = int(query.get("continue", "0")), self.cluster.version
         end = min(len(selected), start + int(query.get("limit", len(selected))))
@@ -150,16 +159,17 @@ class _Handler(BaseHTTPRequestHandler):
         self._start({"Content-Type": form.content_type + stream, "Transfer-Encoding": "chunked"})
         selected, version = self.cluster.select(query.get("shardSelector", "")), self.cluster.version
         if query.get("sendInitialEvents") == "true":
-            self.cluster.update(0)
+            self.cluster.due.clear()
             initial = (form.events["ADDED"].fill(number, version) for number in selected)
             self._send(b"%x\r\n%b\r\n" % (len(event), event) for event in initial)
             self._send_event(form.events["BOOKMARK"].fill(0, version))
         sent = 0
         while not select.select([self.connection], [], [], 0)[0]:  # a client that sends something is leaving
             if self.cluster.has_update(sent + 1):
+                time.sleep(max(0.0, self.cluster.due[sent] - time.time()))
                 sent += 1
+                self.cluster.written[version + sent] = time.time()
                 self._send_event(form.events["MODIFIED"].fill(selected[sent % len(selected)], version + sent))
-                time.sleep(self.cluster.pause)
         self.close_connection = True
 
     def _send_event(self, event: bytes) -> None:

@@ -20,11 +20,15 @@ import yaml
 
 import tests.bench.__main__
 from informer import KubeObject
-from tests.bench import chart, measure, peers, reads, report, runs, worker
+from tests.bench import chart, measure, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
-from tests.bench.rows import CLUSTER, OTHERS, TABLE, Row
+from tests.bench.rows import CLUSTER, MANY_OBJECTS, OTHERS, TABLE, Row
 
-IN_PYTHON = {row.name: row for row in (*OTHERS, *TABLE, *CLUSTER) if row.spec["row"] not in {"client-go", "kubernetes"}}
+IN_PYTHON = {
+    row.name: row
+    for row in (*OTHERS, *TABLE, *CLUSTER, MANY_OBJECTS[0])
+    if row.spec["row"] not in {"client-go", "kubernetes"}
+}
 
 
 @pytest.fixture(scope="module")
@@ -42,15 +46,25 @@ def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Serve
 
     Without the process of its own that `bench` gives it, which the figures need and the test does not.
     """
-    worker.main({**row.spec, "kubeconfig": server.kubeconfig, "go": server.go, "objects": 30, "events": 40})
+    worker.main(
+        {
+            **row.spec,
+            "kubeconfig": server.kubeconfig,
+            "go": f"{server.control}/pods/go",
+            "objects": 30,
+            "bursts": [[2000, 40]],
+        }
+    )
     figures = json.loads(capsys.readouterr().out)
-    assert set(figures) == {"objects", "events"}
+    assert set(figures) == {"objects", "2000"} | row.spec.keys() & {"relist"}
     assert all(costs["cpu_us"] > 0 for costs in figures.values())
 
 
 def test_a_process_of_its_own(server: runs.Server):
     """When a row is measured as `bench` does it, its figures should come out of the process that did."""
-    assert set(runs.measure(TABLE[0], server, 30, 40)) == {"objects", "events"}
+    figures = runs.measure(TABLE[1], server, 30, [[500, 10], [2000, 40]])
+    assert set(figures) == {"objects", "500", "2000"}
+    assert 0 < figures["2000"]["median_ms"] <= figures["2000"]["p99_ms"]
 
 
 class Wire:
@@ -110,7 +124,7 @@ def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
     list(wire.records(b"\r\n0\r\n\r\n"))
     wire.get("/api/v1/pods?watch=1")
     list(wire.records(b"\r\n\r\n"))
-    measure.bring_updates(server.go, 3)
+    measure.bring_updates(f"{server.control}/pods/go", 1000, 3)
     for number in range(1, 4):
         (event,) = chunks(b"".join(wire.records(b"}\n\r\n")))
         assert event == PODS.events["MODIFIED"].fill(number, FIRST_VERSION + 30 + number)
@@ -131,12 +145,12 @@ def test_costs_per_call(what: str, monkeypatch: pytest.MonkeyPatch, capsys: pyte
 
 def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypatch: pytest.MonkeyPatch):
     """When a row cannot be measured, the others should be, and it should say why."""
-    monkeypatch.setattr(peers, "find", lambda: None)
+    monkeypatch.delenv(runs.PEER, raising=False)
     broken = Row("broken", {"row": "informer", "decode": "no such decoder"})
     client_go = next(row for row in TABLE if row.spec["row"] == "client-go")
-    found = runs.compare([broken, client_go, TABLE[0]], objects=10, events=0, runs=1)
+    found = runs.compare([broken, client_go, TABLE[0]], objects=10, bursts=[], runs=1)
     assert "no such decoder" in found[0]["left_out"]
-    assert "INFORMER_BENCH_PEERS" in found[1]["left_out"]
+    assert runs.PEER in found[1]["left_out"]
     assert found[2]["objects"]["cpu_us"] > 0
 
 
@@ -144,27 +158,22 @@ def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: 
     """When the machine gets slower from round to round, a ratio should be that of neighbours."""
     seconds = iter([1.0, 2.0, 10.0, 20.0, 100.0, 400.0])
     monkeypatch.setattr(runs, "measure", lambda *_: {"objects": {"cpu_us": next(seconds)}})
-    ours, theirs = runs.compare([Row("ours", peer="theirs"), Row("theirs")], objects=1, events=0, runs=3)
+    ours, theirs = runs.compare([Row("ours", peer="theirs"), Row("theirs")], objects=1, bursts=[], runs=3)
     assert ours == {"row": "ours", "objects": {"cpu_us": 10.0, "x_peer": 0.5}}
     assert theirs == {"row": "theirs", "objects": {"cpu_us": 20.0}}
 
 
-def test_what_client_go_prints():
-    """When client-go has run, its figures should be per object and per event."""
-    output = (
-        "mode=typed strip=false proto=true n=1000 sync_s=0.2 handlers_s=0.3 cpu_user=0.04 cpu_sys=0.02 cpu=0.0625"
-        " peak_rss_MB=48.0 rss0_MB=29.5 rss_MB=44.2 rss_per_obj=15245 heap_per_obj=10122\n"
-        "  events=1000 wall_s=1.175 (from first event 1.173) ev_per_s=852 cpu_us_per_event=199.2 peak_rss_MB=52.0 adds=1000\n"
-    )
-    figures = peers.read(output, 1000)
-    assert figures["objects"] == {"cpu_us": 62.5, "seconds": 0.3, "resident": 15245.0, "peak": 18500.0}
-    assert figures["events"] == {"cpu_us": 199.2, "seconds": 1.175}
+def test_delays():
+    """When versions were written and handled at known times, the delays should be those of each version."""
+    written = {f"{number}": number / 100 for number in range(200)}
+    handled = {f"{number}": number / 100 + number / 1e3 for number in range(101)}
+    assert runs.delays(written, handled) == pytest.approx({"median_ms": 50, "p99_ms": 99, "rate": 100})
 
 
 def test_a_part_is_measured_and_the_others_are_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """When one part is measured anew, the file should keep the others."""
     monkeypatch.setattr(tests.bench.__main__, "once", lambda spec: {"import informer": 90.0, "get": 0.5})
-    monkeypatch.setattr(tests.bench.__main__, "compare", lambda rows, **_: [result(row.name) for row in rows])
+    monkeypatch.setattr(tests.bench.__main__, "compare", lambda rows, *_: [result(row.name) for row in rows])
     found: list[dict[str, Any]] = []
     for parts in (["calls"], ["cluster", "others"], []):
         options = [f"--part={part}" for part in parts]
@@ -199,7 +208,8 @@ def test_protobuf_says_how_long_it_is():
 
 def result(row: str) -> dict[str, Any]:
     costs = {"cpu_us": 12.5, "x_peer": 1.25, "resident": 6000.0, "peak": 6100.0, "turn_ms": 3.0}
-    return {"row": row, "objects": costs, "events": costs}
+    events = costs | {"median_ms": 9.5, "p99_ms": 19.2, "rate": 499.0}
+    return {"row": row, "objects": costs, "500": events, "2000": events}
 
 
 def test_report():
@@ -209,13 +219,12 @@ def test_report():
         "load_before": 0.1, "load_after": 0.2,
     }  # fmt: skip
     rows = [result("a"), {"row": "b", "left_out": "not here"}]
-    part = {"machine": machine, "objects": 1_000_000, "events": 10, "runs": 1, "rows": rows}
-    counted = {"rows": [{"row": "a", "objects": {"instructions": 43210.9}}]}
-    lines = report.document({"table": part, "instructions": counted, "cluster": part}).splitlines()
-    assert "| a | 12 | 1.25 | 43,211 | 6,000 | 12 | 1.25 |  |" in lines
-    assert "| a | 1,000,000 | 12 s | 6.00 GB | 6.10 GB |" in lines
+    part = {"machine": machine, "objects": 1_000_000, "bursts": [[500, 1], [2000, 1]], "runs": 1, "rows": rows}
+    lines = report.document({"table": part, "cluster": part}).splitlines()
+    assert "| a | 12 (1.25 ×) | 6,000 | 12 (1.25 ×) | 9.5 / 19 | 12 (1.25 ×) at 499/s | 9.5 / 19 |" in lines
+    assert "| a | 1,000,000 | 12.5 | 6,000 | 100 |  | 3 |" in lines
     assert sum("not here" in line for line in lines) == 2
-    assert {line.count("|") for line in lines if line.startswith("|")} == {9, 6}
+    assert {line.count("|") for line in lines if line.startswith("|")} == {8}
 
 
 def test_the_page_shows_what_was_measured():
@@ -231,10 +240,7 @@ def test_chart():
     """When results are drawn, each bar should be as long as its number says, and rows that were left out be missing."""
     name = "pods: informer"
     rows = [result(name), {"row": "pods: client-go, typed, protobuf", "left_out": "not here"}]
-    shards = {
-        "objects": 1_000_000,
-        "rows": [result("one"), {**result("half"), "objects": {"cpu_us": 6.25, "resident": 3000.0}}],
-    }
-    drawn = ET.fromstring(chart.draw({"table": {"rows": rows}, "cluster": shards}))
+    rows.append({**result("custom resources: client-go, dynamic"), "objects": {"cpu_us": 25.0, "resident": 2000.0}})
+    drawn = ET.fromstring(chart.draw({"table": {"rows": rows, "bursts": [[500, 1]]}}))
     widths = [float(bar.get("width", 0)) for bar in drawn.iter("{http://www.w3.org/2000/svg}rect")]
-    assert widths == [420, 420, 420, 420, 210, 420, 210]
+    assert widths == [300, 150, 300, 300, 100, 300]

@@ -9,10 +9,10 @@ from kubernetes_asyncio import watch
 from kubernetes_asyncio.client import CoreV1Api
 
 from informer import connect
-from tests.bench.measure import begin, bring_updates
+from tests.bench.measure import Bursts, begin, bring_updates
 
 
-async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[str, Any]:
+async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:
     """Costs per object of listing in pages of 500, and per event of watching."""
     kept: dict[str, Any] = {}
     async with connect(kubeconfig) as api:
@@ -29,16 +29,13 @@ async def measure(kubeconfig: str, go: str, objects: int, events: int) -> dict[s
         del page
         result = {"objects": span.costs(objects)}
         assert len(kept) == objects
-        if events:
-            await asyncio.to_thread(bring_updates, go, events)
-            span = await begin()
-            async with watch.Watch() as watching:
-                left = events
-                async for event in watching.stream(pods.list_pod_for_all_namespaces, resource_version=version):
-                    pod = event["object"]
+        async with watch.Watch() as watching:
+            stream = watching.stream(pods.list_pod_for_all_namespaces, resource_version=version)
+            for rate, events in bursts:
+                await asyncio.to_thread(bring_updates, go, rate, events)
+                span = await begin()
+                for _ in range(events):
+                    pod = (await anext(stream))["object"]
                     kept[f"{pod.metadata.namespace}/{pod.metadata.name}"] = pod
-                    left -= 1
-                    if not left:
-                        break
-            result["events"] = span.costs(events)
+                result[f"{rate}"] = span.costs(events)
     return result

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import importlib
 import json
+import os
 import sys
 import time
 
-from tests.bench.measure import run
+from tests.bench.measure import COUNTING, run
 
 # Imported only when asked for: what a row does not need must not weigh on it.
 ROWS = {
@@ -22,6 +23,8 @@ ROWS = {
 def main(spec: dict[str, object]) -> None:
     """Measure and print one line of JSON."""
     row = str(spec.pop("row"))
+    if COUNTING in os.environ:  # a clock that stands still: under callgrind a time slice would end after each object
+        time.perf_counter = float
     if row == "import":
         began = time.process_time()
         importlib.import_module("informer")
