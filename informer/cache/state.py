@@ -259,7 +259,7 @@ class StorePendingList(Generic[T]):
         for key in list(found):
             if time_slice.expired():
                 await time_slice.yield_to_loop()
-            event, before = found.pop(key), old.get(key)
+            event, before = found.pop(key), old.items.get(key) or old.quarantined.get(key)
             if isinstance(event, Item):
                 new.put(event)
                 if event is before:
@@ -290,12 +290,12 @@ def compute_deltas(
     Two objects that follow each other under one key never become one update (kubernetes#133565).
     """
     key = event.key
+    # Nearly every event is an update. A `match` or a call would cost as much as the rest of it.
+    if isinstance(before, Item) and isinstance(event, Item) and (before.uid == event.uid or same_object(before, event)):
+        if before.resource_version == event.resource_version and unchanged(before, event):
+            return ()
+        return (Delta(key, Updated(before.object, event.object, False)),)
     match before, event:
-        # The uids and the versions are compared here first: a call costs as much as the rest, and few events need one.
-        case Item(), Item() if before.uid == event.uid or same_object(before, event):
-            if before.resource_version == event.resource_version and unchanged(before, event):
-                return ()
-            return (Delta(key, Updated(before.object, event.object, False)),)
         case Item(), Withheld() if same_object(before, event):
             return (Delta(key, Quarantined(before.object, event.entry)),)
         case Item(), Deleted():

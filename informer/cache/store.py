@@ -65,8 +65,8 @@ class Cache(Generic[T]):
     async def _publish(self, collected: StorePendingList[T], resource_version: str) -> None:
         """Build the new state in slices, then replace the old one and tell the handlers, with no other task in between."""
         state, deltas = await collected.build(TimeSlice(), initial=not self.synced)
-        released: list[object] = [*self.state.items.values()]
-        self.state = state
+        released: list[object] = []
+        old, self.state = self.state, state
         self.synced = True
         self.handlers.put_list(deltas, awaited=self.awaited)
         self.awaited = False
@@ -79,7 +79,14 @@ class Cache(Generic[T]):
         self._advance(resource_version)
         time_slice = TimeSlice(every=1)
         time_slice.begin()
-        while released:  # to release 100,000 objects at once takes tens of milliseconds
+        # To release 100,000 objects at once takes tens of milliseconds. Other threads may still read the old state.
+        items = iter(old.items.values())
+        while some := [*islice(items, _RELEASED_AT_ONCE)]:
+            released += some
+            if time_slice.expired():
+                await time_slice.yield_to_loop()
+        del old
+        while released:
             del released[-_RELEASED_AT_ONCE:]
             if time_slice.expired():
                 await time_slice.yield_to_loop()

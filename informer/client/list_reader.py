@@ -16,7 +16,7 @@ from informer.client import transport
 from informer.client.decoder import ItemDecoder, call_aside
 from informer.codec import brackets, raw_json
 from informer.errors import ApiError
-from informer.listerwatcher import OnItem, Page
+from informer.listerwatcher import Item, OnItem, Page, Withheld
 from informer.objects import KubeObject
 
 _log = logging.getLogger("informer.api")
@@ -29,7 +29,7 @@ _LOOKAHEAD = 512 << 10
 """How far the next item is looked for, unless larger ones have come."""
 _CUTS = 8
 """How many cuts are tried: a list inside an item may look like the outer one, such as `volumeClaimTemplates`."""
-_SCANNED_AT_ONCE = 4 << 10
+_SCANNED_AT_ONCE = 2 << 10
 _SPACE = b" \t\r\n"
 _ITEMS = re.compile(rb'"items"\s*:\s*\[')
 # An item up to its first member of its own. In a custom resource that alone tells it from an entry of its managedFields.
@@ -61,7 +61,7 @@ class ListReader:
         self._ended = False
         self._count = 0
         self._unidentifiable = 0
-        self._time_slice = TimeSlice(every=1)
+        self._time_slice = TimeSlice()
 
     async def read(self) -> Page[KubeObject]:
         """Hand on all items, in slices of a few milliseconds, and return the page without them.
@@ -133,16 +133,21 @@ class ListReader:
             if time_slice.expired():
                 await time_slice.yield_to_loop()
             end = buffer.find(seam, start) + 1
+            if not end and self._ended:  # the last item, which the list's bracket follows
+                end, gap = buffer.rfind(b"}]", start) + 1, 0
             if not end:
                 start = max(start, len(buffer) - len(seam))
-                if len(buffer) > lookahead or not await self._more():
+                if len(buffer) > lookahead or self._ended:
                     return
-            elif (item := decode(self._copy(end))) is None:
+                if not await self._more():
+                    start = 0
+            elif (item := decode(memoryview(buffer)[:end].tobytes())) is None:
                 start, cuts = end, cuts + 1
             else:
                 del buffer[: end + gap]
                 start = cuts = 0
                 self._count += 1
+                self.last_item = item.object.raw
                 self._on_item(item)
 
     async def _end_of_item(self) -> int:
@@ -160,6 +165,7 @@ class ListReader:
         self.last_item = raw
         if self._time_slice.expired():
             await self._time_slice.yield_to_loop()
+        item: Item[KubeObject] | Withheld | None
         item = self._decoder.decode_fast(raw) or await call_aside(self._decoder.decode_tolerant, raw)
         if item is not None:
             self._count += 1

@@ -227,7 +227,7 @@ class ApiListerWatcher:
         decode_fast, shard, time_slice = self._decoder.decode_fast, self._shard, TimeSlice()
         batching, kinds, selection = transport.Batching(response), self._kinds, self._selection
         while await lines.more():
-            before = lines.delivered
+            before, handed_on = lines.delivered, False
             for data, start, end in lines:
                 if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
                     continue
@@ -240,11 +240,12 @@ class ApiListerWatcher:
                 if event is None:
                     continue
                 if selection is None or (event := selection.filter_event(event)) is not None:
+                    handed_on = True
                     yield event
             if lines.delivered > before:  # empty lines may be a proxy's own
                 on_activity()
             batching.note(lines.delivered)
-            if time_slice.expired():  # a stream may bring nothing but objects that go no further
+            if not handed_on and time_slice.expired():  # else the caller has time slices of its own
                 await time_slice.yield_to_loop()
         rest = lines.fragment
         if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):

@@ -20,6 +20,7 @@ _IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
 _IN_BRACKETS = re.compile(rb'(?:[^"{}\[\]]++|"%b")*+' % _REST_OF_STRING, re.DOTALL)
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
 _ESCAPED = re.compile(rb'\\[\\"]')
+_BRACE = ord("{")
 _STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")  # 1 and -1
 _NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'{[]}"')
 
@@ -67,8 +68,9 @@ class Scanner:
 
 def deeper_than(limit: int, text: bytes) -> bool:
     """True when more than `limit` brackets are open at some place."""
-    # Most texts have fewer than that in all. `replace` counts those of a pod in 1.7 µs, `count` in 9.
-    if len(text) - len(text.replace(b"{", b"").replace(b"[", b"")) <= limit:
+    # Most texts have fewer than that in all. `replace` finds that out for a pod in 2 µs, `count` in 9.
+    left = limit - len(text) + len(text.replace(b"[", b""))
+    if left >= 0 and _BRACE not in text.replace(b"{", b" ", left):
         return False
     steps = _ESCAPED.sub(b"", text).translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
     outside_strings = b"".join(steps.split(b'"')[::2])
