@@ -157,7 +157,7 @@ def audit(session: nox.Session) -> None:
 def bench(session: nox.Session) -> None:
     """What an informer costs, beside its peers: `-- --help` names the parts, `-- --out docs` is for the page's own figures.
 
-    client-go joins in where INFORMER_BENCH_PEERS or INFORMER_TEST_SHARED leads to its program.
+    client-go joins in where INFORMER_BENCH_CLIENT_GO names the program built from tests/bench/client-go.
     """
     _install(session)
     with contextlib.suppress(nox.command.CommandFailed):  # a peer; the row is left out without it
