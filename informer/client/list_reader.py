@@ -107,13 +107,13 @@ class ListReader:
 
     async def _read_items(self) -> None:
         """Take all items, up to the bracket that closes their list."""
-        buffer, text = self._buffer, b""
+        buffer, text, seam = self._buffer, b"", b""
         while True:
             while len(buffer) < _OPENING_BYTES and await self._more():
                 pass
             if opening := _OPENING.match(buffer, 0, _OPENING_BYTES):
                 separator = text[len(text.rstrip(_SPACE)) :] + b"," + opening[1]
-                seam = b"}" + separator + opening[0].lstrip()
+                seam = _fitting_both(seam, b"}" + separator + opening[0].lstrip())
                 del buffer[: opening.end(1)]
                 await self._read_alike(seam, len(separator), max(_LOOKAHEAD, 2 * len(text)))
             text = self._copy(await self._end_of_item())
@@ -198,6 +198,12 @@ class ListReader:
 
     def _unreadable(self, why: str) -> ApiError:
         return ApiError(f"{self._what}: {why}", reason="UnreadableAnswer")
+
+
+def _fitting_both(old: bytes, new: bytes) -> bytes:
+    """Return the new seam, without its later members if the old one differs there: optional ones may sort before `kind`."""
+    first = b"".join(new.partition(b'",')[:2])
+    return first if old != new and old.startswith(first) else new
 
 
 def _has_placeholder(body: raw_json.ListBody) -> bool:

@@ -19,7 +19,6 @@ _REST_OF_STRING = rb'[^"\\]*+(?:\\.[^"\\]*+)*+'
 _IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
 _IN_BRACKETS = re.compile(rb'(?:[^"{}\[\]]++|"%b")*+' % _REST_OF_STRING, re.DOTALL)
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
-_ESCAPED = re.compile(rb'\\[\\"]')
 _BRACE = ord("{")
 _STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")  # 1 and -1
 _NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'{[]}"')
@@ -72,7 +71,13 @@ def deeper_than(limit: int, text: bytes) -> bool:
     left = limit - len(text) + len(text.replace(b"[", b""))
     if left >= 0 and _BRACE not in text.replace(b"{", b" ", left):
         return False
-    steps = _ESCAPED.sub(b"", text).translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
+    # Most braces of the others are empty, as in managedFields, or belong to JSON inside a string.
+    left -= len(text) - len(text.replace(b"{", b""))
+    for harmless in (b"{}", b"{\\"):
+        left += text.count(harmless)
+        if left > 0:
+            return False
+    steps = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
     outside_strings = b"".join(steps.split(b'"')[::2])
     return max(accumulate(memoryview(outside_strings).cast("b")), default=0) > limit
 

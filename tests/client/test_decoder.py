@@ -212,6 +212,14 @@ def test_brackets_are_seldom_counted(item: bytes, style: str, monkeypatch: pytes
     assert scanner.call_count <= 4
 
 
+def test_items_that_begin_differently(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When only some custom resources have a member that sorts before `kind`, few of them should go the slow way."""
+    monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
+    items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
+    assert texts(read(body(*items))) == items
+    assert scanner.call_count <= 4
+
+
 @pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"a":', b"}"), (b'["]\\"]\\\\",', b',"[["]')])
 @pytest.mark.parametrize("depth", [raw_json.MAX_DEPTH, raw_json.MAX_DEPTH + 1, 5_000])
 def test_the_limit_of_nesting(opening: bytes, closing: bytes, depth: int) -> None:

@@ -167,3 +167,21 @@ def test_views_pin_no_copy() -> None:
     page[2:5] = b'"z"'
     assert bytes(first) == b'{"z":1}'
     assert isinstance(brackets.members(first)["z"], memoryview)
+
+
+def depth_of(value: object) -> int:
+    inside = [*value.values()] if isinstance(value, dict) else value
+    return 1 + max(map(depth_of, inside), default=0) if isinstance(inside, list) else 0
+
+
+TRICKY = st.text('{}[]"\\', max_size=4)
+
+
+@given(
+    st.recursive(TRICKY, lambda one: st.lists(one, max_size=2) | st.dictionaries(TRICKY, one, max_size=2), max_leaves=8)
+)
+def test_any_depth(value: object) -> None:
+    """When strings are full of brackets, quotes and backslashes, the depth should be exactly that of the value."""
+    text, depth = json.dumps([value]).encode(), depth_of([value])
+    assert brackets.deeper_than(depth - 1, text)
+    assert not brackets.deeper_than(depth, text)
