@@ -21,8 +21,8 @@ def config_error(message: str, *also: type[Exception]) -> ConfigError:
         message: Is made one printable line.
         also: The built-in exception that the loader lets through in this case, such as `FileNotFoundError`.
     """
-    printable = "".join(c if c.isprintable() else " " for c in message)
-    return _subclass(also)(" ".join(printable.split()))
+    line = " ".join(message.strip().splitlines())
+    return _subclass(also)("".join(c if c.isprintable() else ascii(c)[1:-1] for c in line))
 
 
 @cache

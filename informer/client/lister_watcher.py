@@ -77,8 +77,7 @@ class ApiListerWatcher:
         shard: only this part of all objects, for replicas that share the work. The server selects them if it can (KEP-5866).
         max_object_bytes: the largest object, or line of a watch, that is read. A larger one is an error with its key.
         on_unauthorized: awaited after each 401, for a minute at most, to fetch a fresh token, before the error goes on (no open watch is affected).
-            None reads the default kubeconfig again and asks its exec plugin; for a client from any other file, say how:
-            `lambda: load_kube_config(file, client_configuration=api_client.configuration)`.
+            None reads the default kubeconfig again and asks its exec plugin. A client of `informer.connect` needs neither.
 
     Raises:
         ValueError: a namespace for a cluster-scoped resource or one that no namespace can have, `max_object_bytes` below

@@ -101,6 +101,7 @@ async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 BROKEN_FILES = [
     ("", "has no current-context; add a context"),
     ("s3cret", "it holds no mapping"),
+    ('{contexts: [{name: a}], current-context: "a\\u200b"}', r"no context a\u200b; choose one of: a"),
     ("kind: Secret", "its kind is not Config"),
     ("a: {token: s3cret, x: [}", "line 1"),
     ("a: *s3cret", "is not YAML"),
