@@ -260,7 +260,7 @@ class Controller:
         To be called once `gate.wait` has returned.
         """
         gate = gate or Gate(writer.name, writer.informers, [self])
-        self._held.needed = gate.needed_by(self)
+        self._held.can_run = partial(gate.has_namespace, gate.needed_by(self))
         queue = self._queue = WorkQueue(backoff=self._backoff)
         self._metrics.observe(self)
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from informer.errors import ApiError
+from informer.errors import ApiError, NotSyncedError
 
 _NO_RESOURCE = ("could not find the requested resource", "404 page not found")
 
@@ -37,8 +37,8 @@ def is_namespace_terminating(error: Exception) -> bool:
 
 
 def is_expected(error: Exception) -> bool:
-    """True for a failure that a healthy cluster can cause any number of times."""
-    return isinstance(error, RetryError | DeletedError) or is_namespace_terminating(error)
+    """True for a failure that a healthy cluster can cause any number of times, or that the log of a cache explains."""
+    return isinstance(error, RetryError | DeletedError | NotSyncedError) or is_namespace_terminating(error)
 
 
 def is_race(outcome: object) -> bool:

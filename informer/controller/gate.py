@@ -7,6 +7,8 @@ At the start, everything waits for everything. A scope that keeps failing, or is
 
 That is safe because a read of what is missing raises NotSyncedError. What a handler of the program has collected cannot
 raise, so an informer with such a handler holds up everything. So does a kind that is neither installed nor optional.
+
+A new leader lists everything again. Until that has succeeded or is given up, a scope counts as missing too, though it can be read.
 """
 
 from __future__ import annotations
@@ -14,8 +16,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Protocol
 
 from attrs import define, field
@@ -51,6 +53,7 @@ class Gate:
     name: str
     informers: Callable[[], Sequence[SharedInformer[Any]]]
     controllers: Collection[Gated]
+    _relisting: dict[Scope[Any], int] = field(factory=dict, init=False)  # with the failures that each had before
     _opened: bool = field(default=False, init=False)
     _logged_at: float = field(default=-math.inf, init=False)
 
@@ -59,28 +62,47 @@ class Gate:
         candidates = self.controllers if controller is None else [controller]
         while True:
             missing = [scope for _, scope in self._missing()]
-            if missing and not (all(map(_is_late, missing)) and any(map(self._can_begin, candidates))):
+            if missing and not (all(map(self._is_late, missing)) and any(map(self._can_begin, candidates))):
                 self.remind()
                 with suppress(SyncError):
                     await waiting.for_sync_of_all(missing, 1.0)
-                    continue
+                    if not self._relisting:
+                        continue
             elif await self._handlers_synced() and all(scope in missing for _, scope in self._missing()):
                 self._opened = True
                 self.remind()
                 return
             await asyncio.sleep(0.1)  # an informer that has ended fails at once
 
-    async def catch_up(self) -> None:
-        """List the newest state for a new leader: a standby may be behind, and its predecessor has just written."""
+    @asynccontextmanager
+    async def catching_up(self) -> AsyncIterator[None]:
+        """List the newest state for a new leader, whose predecessor has just written. The body begins once a controller can."""
+        self._relisting = {scope: scope.health.consecutive_failures for scope in self.scopes() if scope.cache.synced}
+        async with asyncio.TaskGroup() as tasks:
+            lists = tasks.create_task(waiting.for_each([*self._relisting], self._relist), name="newest state")
+            await asyncio.wait([lists], timeout=1.0)  # the usual case, without the delay of polling
+            await self.wait()
+            yield
+            lists.cancel()
+
+    async def _relist(self, scope: Scope[Any]) -> None:
         clock = asyncio.get_running_loop().time
         begun = clock()
+        if not await waiting.for_relist(scope, _RELIST_SECONDS):
+            text = (
+                "manager %s: leads, but could not list %s within %.0f s; going on with its cache, which may be behind"
+            )
+            _log.warning(text, self.name, scope.name, clock() - begun)
+        del self._relisting[scope]
 
-        async def relist(scope: Scope[Any]) -> None:
-            if not await waiting.for_relist(scope, _RELIST_SECONDS):
-                text = "manager %s: leads, but could not list %s within %.0f s; going on with its cache, which may be behind"
-                _log.warning(text, self.name, scope.name, clock() - begun)
+    def is_incomplete(self) -> bool:
+        """True while any scope is missing."""
+        return bool(self._missing())
 
-        await waiting.for_each([scope for scope in self.scopes() if scope.cache.synced], relist)
+    def has_namespace(self, informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
+        """False while an informer of several namespaces follows this one and lacks it."""
+        scopes = (informer.scopes.get(namespace) for informer in informers)
+        return not namespace or all(one is None or (one.cache.synced and one not in self._relisting) for one in scopes)
 
     async def _handlers_synced(self) -> bool:
         try:
@@ -102,7 +124,7 @@ class Gate:
 
     def remind(self) -> None:
         """Log the scopes that are late, at most once in five minutes."""
-        late = [scope for _, scope in self._missing() if _is_late(scope)]
+        late = [scope for _, scope in self._missing() if not scope.cache.synced and self._is_late(scope)]
         if late:
             where = (
                 " where it needs the following" if self._opened or any(map(self._can_begin, self.controllers)) else ""
@@ -118,19 +140,34 @@ class Gate:
             _log.warning("manager %s: no controller runs yet%s", self.name, text)
 
     def _missing(self) -> Sequence[tuple[SharedInformer[Any], Scope[Any]]]:
-        return [(one, scope) for one in self.informers() for scope in one.scopes.values() if not scope.cache.readable]
+        return [
+            (one, scope)
+            for one in self.informers()
+            for scope in one.scopes.values()
+            if not scope.cache.readable or scope in self._relisting
+        ]
+
+    def _is_late(self, scope: Scope[Any]) -> bool:
+        health = scope.health  # before the first list, there has been no contact since the start
+        if scope in self._relisting:
+            return health.consecutive_failures - self._relisting[scope] >= LATE_FAILURES
+        return not health.synced and (
+            health.seconds_since_contact >= LATE_SECONDS or health.consecutive_failures >= LATE_FAILURES
+        )
 
     def _listeners(self, informer: SharedInformer[Any]) -> int:
         return sum(controller.listens_to.count(informer) for controller in self.controllers)
 
     def _can_begin(self, controller: Gated) -> bool:
+        needed = self.needed_by(controller)
         for informer, scope in self._missing():
             if _is_not_served(scope) or scope.cache.handlers.consumers > self._listeners(informer):
                 return False
-        needed = self.needed_by(controller)
-        if any(_lacks_everything(informer, controller) for informer in needed):
-            return False
-        return any(_has_namespace(needed, namespace) for namespace in controller.informer.scopes or [""])
+            # A cluster-scoped key can need any namespace, except one that is still being added.
+            any_namespace = not controller.informer.resource.namespaced and (scope.cache.awaited or scope.cache.synced)
+            if informer in needed and ("" in informer.scopes or any_namespace):
+                return False
+        return any(self.has_namespace(needed, namespace) for namespace in controller.informer.scopes or [""])
 
 
 @define(eq=False)
@@ -138,18 +175,18 @@ class HeldKeys:
     """The keys of a running controller that wait for a scope.
 
     Attributes:
-        needed: The informers that its runs can need.
+        can_run: True for a namespace of which its runs lack nothing.
         missed_change: A change could not be mapped to keys for lack of a scope, so every key must run.
     """
 
-    needed: Sequence[SharedInformer[Any]] = ()
+    can_run: Callable[[str], bool] = lambda _namespace: True
     missed_change: bool = False
     _by_namespace: dict[str, set[str]] = field(factory=dict, init=False)
 
     def hold(self, key: str) -> bool:
         """Keep a key if its namespace is not synced; returns True if so."""
         namespace = key.rpartition("/")[0]
-        if _has_namespace(self.needed, namespace):
+        if self.can_run(namespace):
             return False
         self._by_namespace.setdefault(namespace, set()).add(key)
         return True
@@ -161,7 +198,7 @@ class HeldKeys:
             absent |= {scope for scope in gate.scopes() if not scope.installed}
             await asyncio.sleep(_POLL_SECONDS)
             gate.remind()
-            for namespace in [one for one in self._by_namespace if _has_namespace(self.needed, one)]:
+            for namespace in [one for one in self._by_namespace if self.can_run(one)]:
                 for key in self._by_namespace.pop(namespace):
                     add(key)
             arrived = {scope for scope in absent if scope.cache.ended or (scope.cache.synced and scope.installed)}
@@ -169,26 +206,6 @@ class HeldKeys:
                 absent -= arrived
                 self.missed_change = False
                 await add_all()
-
-
-def _has_namespace(informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
-    """False while an informer of several namespaces follows this one and has not synced it."""
-    scopes = (informer.scopes.get(namespace) for informer in informers)
-    return not namespace or all(scope is None or scope.cache.synced for scope in scopes)
-
-
-def _lacks_everything(informer: SharedInformer[Any], controller: Gated) -> bool:
-    """True when an informer lacks what every key of a controller can need. A cluster-scoped key can need any namespace."""
-    if "" in informer.scopes:
-        return not informer.readable
-    return not controller.informer.resource.namespaced and not informer.lister.synced
-
-
-def _is_late(scope: Scope[Any]) -> bool:
-    health = scope.health  # before the first list, there has been no contact since the start
-    return not health.synced and (
-        health.seconds_since_contact >= LATE_SECONDS or health.consecutive_failures >= LATE_FAILURES
-    )
 
 
 def _is_not_served(scope: Scope[Any]) -> bool:

@@ -118,6 +118,7 @@ class LeaderElector:
         self._retry_period = retry_period
         self._on_fatal = on_fatal
         self._on_reconnect: Callable[[], object] = lambda: None
+        self._gives_way: Callable[[], bool] = lambda: False
 
     def __repr__(self) -> str:
         return f"LeaderElector({self._namespace}/{self._name}, identity={self.identity!r})"
@@ -138,12 +139,19 @@ class LeaderElector:
         finally:
             await lease.close()
 
-    async def _stand_by(self, *, until: Callable[[], Awaitable[object]], on_reconnect: Callable[[], object]) -> None:
+    async def _stand_by(
+        self,
+        *,
+        until: Callable[[], Awaitable[object]],
+        gives_way: Callable[[], bool],
+        on_reconnect: Callable[[], object],
+    ) -> None:
         """Read the lease each `retry_period` without taking it, until a manager is ready to lead.
 
-        From now on, also in `lead`, the first answer after a failed request calls `on_reconnect`.
+        From now on, also in `lead`, the first answer after a failed request calls `on_reconnect`. While `gives_way` is
+        true, other candidates get the first chance at a lease that has become free.
         """
-        self._on_reconnect = on_reconnect
+        self._on_reconnect, self._gives_way = on_reconnect, gives_way
         lease = self._lease()
 
         async def poll() -> None:
@@ -173,7 +181,7 @@ class LeaderElector:
         while True:
             started = clock()
             try:
-                sent_at = await lease.acquire()
+                sent_at = await lease.acquire() if await self._has_turn(lease) else None
             except ApiError as error:
                 level = logging.DEBUG if error.status == 409 else logging.WARNING  # 409: another standby was faster
                 reason = str(error)
@@ -186,6 +194,15 @@ class LeaderElector:
                 _log.log(level, "%s waits for the lease %s: %s", self.identity, lease, reason)
                 reported = reason
             await asyncio.sleep(started + self._retry_period - clock())
+
+    async def _has_turn(self, lease: Lease) -> bool:
+        """True when this candidate may try for the lease. One that gives way first lets every other standby ask for it."""
+        if not self._gives_way():
+            return True
+        free = await lease.read_if_available()
+        if free:  # if there is no Lease at all, no other candidate is waiting
+            await asyncio.sleep(2 * self._retry_period)
+        return free is not None
 
     @asynccontextmanager
     async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:

@@ -353,11 +353,13 @@ class Manager:
             options: dict[str, Any] = {} if self._on_fatal is None else {"on_fatal": self._on_fatal}
             elector = LeaderElector(self._api, self.name, **options)
         # A replica that can run nothing must not take the lease.
-        await elector._stand_by(until=self._gate.wait, on_reconnect=self._end_backoffs)  # noqa: SLF001 - not for users
+        await elector._stand_by(  # noqa: SLF001 - not for users
+            until=self._gate.wait, gives_way=self._gate.is_incomplete, on_reconnect=self._end_backoffs
+        )
         async with elector.lead() as leadership:
             self._end_backoffs()
-            await self._gate.catch_up()
-            await self._work(leadership)
+            async with self._gate.catching_up():
+                await self._work(leadership)
 
     def _end_backoffs(self) -> None:
         """The elector asks every 2 s and a failing informer once a minute, so the elector knows first that the server is back."""

@@ -160,3 +160,58 @@ async def test_a_new_leader_has_lost_a_namespace(server: FakeApiServer, caplog: 
         await asyncio.sleep(25)
         assert runs == ["a/w"]
     assert f"could not list {WEBSITES} (ns=b)" in caplog.text
+
+
+@pytest.mark.parametrize("status", [429, 500])
+@pytest.mark.parametrize("part", ["namespace", "informer"])
+async def test_a_new_leader_cannot_list_a_part(server: FakeApiServer, status: int, part: str) -> None:
+    """When a new leader's list of one scope keeps failing, it should hold up only the runs that need it, for a limited time."""
+    server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 5}})
+    runs = Calls()
+    async with managing(server.api_client(), elect=True) as manager:
+        for namespace in [["a", "b"]] if part == "namespace" else ["a", "b"]:
+            manager.controller(manager.factory.informer(WEBSITES, namespace=namespace), runs, name=namespace[0])
+        await asyncio.sleep(1)
+        server.faults.add(match("list", WEBSITES, namespace="b"), faults.status_answer(status, "No", "no"), times=None)
+        await asyncio.sleep(20)
+        assert runs == ["a/w"]
+        await asyncio.sleep(25)
+        assert runs == ["a/w", "b/w"]
+
+
+@pytest.mark.parametrize("offset", [0.5, 1.0, 1.5, 2.0])
+async def test_a_synced_standby_goes_first(server: FakeApiServer, offset: float) -> None:
+    """When the lease becomes free, it should go to a replica that has all caches, and only otherwise to one that lacks some."""
+    server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 60}})
+    server.forbid(WEBSITES, namespace="b")
+    async with managing(server.api_client(), elect=True) as partial:
+        partial.controller(partial.factory.informer(WEBSITES, namespace=["a", "b"]), Calls())
+        await asyncio.sleep(8)
+        async with managing(server.api_client(), elect=True) as synced:
+            synced.controller(synced.factory.informer(WEBSITES, namespace="a"), Calls())
+            await asyncio.sleep(offset)
+            server.patch(LEASES, "test", {"spec": {"holderIdentity": ""}}, namespace="default")
+            await asyncio.sleep(3)
+            assert (partial.leads, synced.leads) == (False, True)
+        await asyncio.sleep(8)
+        assert partial.leads
+
+
+async def test_a_run_reads_what_is_missing(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a run reads a cache that has not synced, it should not see it empty, log no error, and run once it has."""
+    server.create(CONFIG_MAPS, named("a/c"))
+    server.forbid(CONFIG_MAPS)
+    seen = []
+
+    async def reconcile(*_: Any) -> None:
+        seen.append(len(maps.lister))
+
+    async with managing(server.api_client()) as manager:
+        maps = manager.factory.informer(CONFIG_MAPS)
+        manager.controller(maps, Calls())
+        manager.controller(manager.factory.informer(WEBSITES), reconcile)
+        await asyncio.sleep(10)
+        server.allow(CONFIG_MAPS)
+        await asyncio.sleep(30)
+    assert {*seen} == {1}
+    assert "ERROR" not in caplog.text
