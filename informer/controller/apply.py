@@ -15,6 +15,7 @@ from informer.controller.history import Record
 from informer.controller.merge_patch import encode
 from informer.controller.owner_references import (
     Reference,
+    defer_owner,
     identity,
     own_reference,
     references_of,
@@ -22,7 +23,7 @@ from informer.controller.owner_references import (
     safe_references,
 )
 from informer.controller.quarrel import Quarrel
-from informer.controller.run_writer import ORPHAN, RunWriter
+from informer.controller.run_writer import RunWriter
 from informer.errors import ApiError
 from informer.objects import KubeObject
 from informer.resource import Resource
@@ -76,44 +77,26 @@ class Apply:
         name = run.writer.name
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
         self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
-        self._owners_seen: set[str] = set()
         self.digest = hash((encode(self._body), self._adds_owner))
 
     async def apply(self) -> KubeObject:
         """Bring the object to the state of the body."""
-        run, wanted = self._run, await self._wanted_owners()
-        known, last = run.find(self._resource, self.key), self._last()
+        known = self._run.find(self._resource, self.key)
         if known and self._is_unchanged(known):
             return known
         self._uid = self._uid or (known.uid if known else "")
-        known = await self._first_state(known, last)
-        remembered = last and last.uncached  # only a guess, which proves no write needless
-        conflicts = 0
-        while True:
-            self._require_same(known)
-            if known is None and self._withdraws:
-                return KubeObject.parse(encode(self._body))
-            if known and known is not remembered and self._is_unchanged(known):
+        known, conflicts = await self._first_state(known), 0
+        while (result := self._result_without_write(known)) is None:
+            unasked = await self._check_ownership(known)
+            # A finalizer must match the version: its owner is being deleted, so a read would drop the reference.
+            exact = self._guarded and (known is None or conflicts < _EXACT_ATTEMPTS or self._run.finalizing)
+            known, written = await self._write(known, exact=exact)
+            if known and written:
+                if unasked:
+                    ownership.report_adoption(self._run, self._resource, self.key)
                 return known
-            adopts = (
-                known
-                and self._guarded
-                and await ownership.needs_adoption(
-                    run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
-                )
-            )
-            exact = self._guarded and (known is None or conflicts < _EXACT_ATTEMPTS or run.finalizing)
-            owners = await self._safe_owners(wanted, known, exact=exact)
-            try:
-                found = await self._send(known, owners, exact=exact)
-            except ApiError as error:
-                known = await self._read_after_conflict(error, known)
-                conflicts += 1
-                continue
-            if adopts and self._adopt is None and not (last and last.uid == found.uid):
-                ownership.report_adoption(run, self._resource, self.key)
-            self._remember(known, found, wanted)
-            return found
+            conflicts += 1
+        return result
 
     async def get_or_create(self) -> KubeObject:
         """Return the object that is there, or create it."""
@@ -122,15 +105,8 @@ class Apply:
         known, last = self._run.find(self._resource, self.key), self._last()
         if managed_fields.is_partial(known) if known else last:
             known = await self._read()
-        if known is None:
-            wanted = await self._wanted_owners()
-            owners = await self._safe_owners(wanted, None, exact=True)
-            try:
-                known = await self._send(None, owners, exact=True)
-                self._remember(None, known, wanted)
-            except ApiError as error:
-                known = await self._read_after_conflict(error, None)
-                assert known is not None
+        while known is None:
+            known, _ = await self._write(None, exact=True)
         await ownership.require_no_earlier_owner(self._run, self._resource, known)
         return known
 
@@ -139,7 +115,7 @@ class Apply:
     def _last(self) -> Record | None:
         return self._run.history.last((self._resource, self.key, self._manager))
 
-    async def _first_state(self, known: KubeObject | None, last: Record | None) -> KubeObject | None:
+    async def _first_state(self, known: KubeObject | None) -> KubeObject | None:
         """Return the state to decide on first. The server is asked only where it would not refuse a wrong guess."""
         if known is None and (self._withdraws or self._is_own_object):  # these must not create it
             return await self._read()
@@ -148,7 +124,7 @@ class Apply:
         if self._preconditions:
             return await self._read()
         if known is None:
-            return last.uncached if last else None
+            return last.uncached if (last := self._last()) else None
         # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
         only_controller = [one.controller for one in known.metadata.owner_references] == [True]
         return known if only_controller or managed_fields.entries(known) else await self._read()
@@ -159,7 +135,7 @@ class Apply:
         if last is None or (last.digest, last.uid) != (self.digest, known.uid):
             return False
         if last.version == known.resource_version:
-            return True
+            return known is not last.uncached  # that is only a guess, and proves no write needless
         now = managed_fields.fingerprint(known, self._manager, self._body)
         if now is None or last.fingerprint is None:
             return False
@@ -167,11 +143,25 @@ class Apply:
             return (self._adds_owner or self._shared) and now[0] == last.fingerprint[0]
         return now == last.fingerprint
 
-    def _require_same(self, known: KubeObject | None) -> None:
-        if known and self._uid and known.uid != self._uid:
-            raise replaced(f"{self._resource} {self.key}")
-        if known is None and self._is_own_object:
+    def _result_without_write(self, known: KubeObject | None) -> KubeObject | None:
+        """Return the result of the call if this state needs no write. Raises if the object that was meant is gone."""
+        if known:
+            if self._uid not in {"", known.uid}:
+                raise replaced(f"{self._resource} {self.key}")
+            return known if self._is_unchanged(known) else None
+        if self._is_own_object:
             raise DeletedError(f"{self._resource} {self.key} not found", status=404, reason="NotFound")
+        return KubeObject.parse(encode(self._body)) if self._withdraws else None
+
+    async def _check_ownership(self, known: KubeObject | None) -> bool:
+        """Raise if the object must be left alone. Returns True for a take-over that the author has not asked for."""
+        if known is None or not self._guarded:
+            return False
+        wanted, last = await self._wanted_owners(), self._last()
+        adopts = await ownership.needs_adoption(
+            self._run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
+        )
+        return adopts and self._adopt is None and not (last and last.uid == known.uid)
 
     async def _wanted_owners(self) -> list[Reference]:
         if self._adds_owner:
@@ -179,36 +169,31 @@ class Apply:
         return [one for one in references_of(self._body) if identity(one)]
 
     async def _safe_owners(self, wanted: list[Reference], known: KubeObject | None, *, exact: bool) -> list[Reference]:
-        present, last = references_of(known), self._last()
-        others = {one["uid"] for one in present} - {one["uid"] for one in wanted}
-        # An owner that this apply removes may be the only one that keeps the object alive.
+        others = {one["uid"] for one in references_of(known)} - {one["uid"] for one in wanted}
         removes = known and any(uid in str(managed_fields.applied(known).get(self._manager)) for uid in others)
-        self._owners_seen |= {one["uid"] for one in present}
-        if last and known and last.uid == known.uid:
-            self._owners_seen |= {*last.owners}
-        return await safe_references(
-            self._run,
-            self._resource,
-            self.key,
-            wanted,
-            exists=known is not None,
-            present=present if exact and not removes else (),
-            set_before=self._owners_seen - {one["uid"] for one in present} if known else (),
-        )
+        keeps = exact and not removes
+        return await safe_references(self._run, self._resource, self.key, wanted, known, keeps_owners=keeps)
 
     # ------------------------------------------------------------------ requests
 
     async def _read(self) -> KubeObject | None:
         return await self._run.writer.read_by_patch(self._resource, self.key)
 
-    async def _read_after_conflict(self, error: ApiError, known: KubeObject | None) -> KubeObject | None:
-        """Return the present state if the write failed because `known` is out of date; else raise the error."""
-        if error.status != 409 or error.retry_after or "resourceVersion" in self._preconditions:
-            raise error
-        found = await self._read()
-        if (found and found.resource_version) == (known and known.resource_version):
-            raise error
-        return found
+    async def _write(self, known: KubeObject | None, *, exact: bool) -> tuple[KubeObject | None, bool]:
+        """Make one attempt. Returns the present state, and False if the write was refused because `known` is out of date."""
+        wanted = await self._wanted_owners()
+        owners = await self._safe_owners(wanted, known, exact=exact)
+        try:
+            found = await self._send(known, owners, exact=exact)
+        except ApiError as error:
+            if error.status != 409 or error.retry_after or "resourceVersion" in self._preconditions:
+                raise
+            present = await self._read()
+            if (present and present.resource_version) == (known and known.resource_version):
+                raise
+            return present, False
+        self._remember(known, found, wanted)
+        return found, True
 
     async def _send(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
         """Apply with `blockOwnerDeletion`, unless the server refuses that to this account, as OpenShift may."""
@@ -260,21 +245,19 @@ class Apply:
             after.uid,
             after.resource_version,
             managed_fields.fingerprint(after, self._manager, self._body),
-            tuple(one["uid"] for one in wanted),
             None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
         )
-        repeated = history.add((resource, self.key, self._manager), record)
+        target = (resource, self.key, self._manager)
+        repeated = history.add(target, record)
         if repeated and repeated.uid != after.uid:
             history.quarrels.append(Quarrel.deleted_again(resource, self.key))
         elif repeated and before:
             body = {**self._body, "metadata": {**self._body["metadata"], "ownerReferences": wanted}}
             history.quarrels += Quarrel.find(resource, body, before, after, "" if self._shared else self._manager)
-        created_unowned = before is None and self._run.object.uid in record.owners and not references_of(after)
-        in_scope = resource.namespaced or not run.object.namespace
-        if created_unowned and in_scope and run.finalizing and ORPHAN not in run.object.metadata.finalizers:
-            history.deferred_owners[resource, self.key, after.uid] = [
-                one for one in wanted if one["uid"] == run.object.uid
-            ]
+        if references_of(self._body):
+            history.add_owners(after)
+        if run.finalizing:
+            defer_owner(run, target, after, wanted, created=before is None)
 
 
 def _is_only_a_name(body: Mapping[str, Any]) -> bool:

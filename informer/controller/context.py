@@ -8,12 +8,15 @@ from typing import Any
 
 from informer.controller.apply import Apply
 from informer.controller.conditions import Condition
+from informer.controller.failures import RetryError, TerminalError
 from informer.controller.merge_patch import encode
 from informer.controller.patch import Patcher
 from informer.controller.run_writer import RunWriter
 from informer.controller.writer import Write
 from informer.objects import KubeObject
 from informer.resource import Resource
+
+__all__ = ["Condition", "Context", "RetryError", "TerminalError"]  # the first release defined all of them here
 
 
 class Context:

@@ -23,6 +23,7 @@ QUARREL_SECONDS = 60.0
 """A write that is needed again within this time is part of a quarrel. Also the longest rest."""
 MAX_RETRY_AFTER = 300.0
 _WARN_AT = 5
+_MAX_OWNERS = 1000
 
 Target: TypeAlias = tuple[Resource, str, str | int | None]
 """Resource, key, and the field manager of an apply, the digest of a patch, or None for a deletion."""
@@ -40,7 +41,6 @@ class Record(msgspec.Struct, gc=False, frozen=True):
         uid: The uid of the object.
         version: Its version afterwards.
         fingerprint: Hashes of the applied fields and their values.
-        owners: The uids of the owners that were asked for.
         uncached: The object's metadata, if no informer follows it. That saves the next apply two of three requests.
         time: When it was written.
     """
@@ -49,7 +49,6 @@ class Record(msgspec.Struct, gc=False, frozen=True):
     uid: str
     version: str = ""
     fingerprint: tuple[int, int] | None = None
-    owners: tuple[str, ...] = ()
     uncached: KubeObject | None = None
     time: float = msgspec.field(default_factory=_now)
 
@@ -62,13 +61,14 @@ class History:
         uid: Its uid.
         quarrels: The writes that the present run has had to repeat.
         races: How many runs in a row have failed because another writer was faster.
-        deferred_owners: Owner references that are still to be set, by resource, key and uid of their object.
+        deferred_owners: The uid of each object whose owner is still to be set, and that reference.
     """
 
     uid: str
     quarrels: list[Quarrel] = Factory(list)
     races: int = 0
-    deferred_owners: dict[tuple[Resource, str, str], list[Any]] = Factory(dict)
+    deferred_owners: dict[Target, tuple[str, Any]] = Factory(dict)
+    _owners: dict[tuple[str, str], None] = Factory(dict)  # uids of an object and its owner, oldest first
     _earlier: dict[Target, Record] = Factory(dict)
     _current: dict[Target, Record] = Factory(dict)
     _wrote: bool = False
@@ -81,7 +81,7 @@ class History:
     @property
     def is_empty(self) -> bool:
         """True when there is nothing to remember."""
-        return not (self._earlier or self.races or self._retry_at > _now())
+        return not (self._earlier or self._owners or self.races or self._retry_at > _now())
 
     def last(self, target: Target) -> Record | None:
         """Return the last write to a target, and remember it beyond this run."""
@@ -96,6 +96,16 @@ class History:
         if earlier is None or earlier.digest != record.digest:
             return None
         return earlier if record.time - max(earlier.time, self._rest_until) < QUARREL_SECONDS else None
+
+    def add_owners(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Remember the owners of an object, except the reconciled one, which can always be read."""
+        self._owners |= {(obj.uid, one.uid): None for one in obj.metadata.owner_references if one.uid != self.uid}
+        while len(self._owners) > _MAX_OWNERS:
+            del self._owners[next(iter(self._owners))]
+
+    def has_lost_owner(self, obj: KubeObject | QuarantinedObject, uid: str) -> bool:
+        """True when an object had this owner, and no longer does."""
+        return (obj.uid, uid) in self._owners and all(one.uid != uid for one in obj.metadata.owner_references)
 
     def honour_retry_after(self, outcome: object) -> None:
         """Hold the next run back for as long as the server has asked."""

@@ -8,16 +8,18 @@ the owner's finalizer `orphan`; after that, nothing on the owner says that its d
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum
 from functools import partial
 from typing import Any, TypeAlias
 
 from informer.controller.failures import DeletedError
+from informer.controller.history import Target
 from informer.controller.managed_fields import is_partial
 from informer.controller.run_writer import FOREGROUND, ORPHAN, RunWriter
 from informer.errors import ApiError
 from informer.objects import KubeObject, make_key
+from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
 
 _log = logging.getLogger("informer.controller")
@@ -30,7 +32,9 @@ class _Owner(Enum):
     FINALIZING = "is being deleted"
     CASCADING = "is being deleted with --cascade=orphan or foreground"
     ABSENT = "is gone, has another uid, or is in another namespace"
-    UNKNOWN = "was removed from its owners, and this operator cannot read whether it still exists"
+    UNKNOWN = (
+        "was removed from its owners, and this operator cannot read whether it still exists; allow `get` on that kind"
+    )
     OUT_OF_SCOPE = "is namespaced"
 
 
@@ -73,10 +77,9 @@ async def safe_references(
     resource: Resource,
     key: str,
     wanted: Sequence[Reference],
+    known: KubeObject | QuarantinedObject | None,
     *,
-    exists: bool,
-    present: Sequence[Reference],
-    set_before: Collection[str],
+    keeps_owners: bool,
 ) -> list[Reference]:
     """Return the references that can be sent without losing the object.
 
@@ -85,15 +88,18 @@ async def safe_references(
         resource: The resource of the object.
         key: Its key.
         wanted: The references in the body.
-        exists: False if the write can only create it.
-        present: References that it has at the version that the write carries. To send these again changes nothing.
-        set_before: The uids of owners that it had earlier.
+        known: Its state; None if the write can only create it.
+        keeps_owners: The write carries the version of that state and removes no owner, which might be the last living one.
+            Then the references that the object has already need no check.
 
     Raises:
         ApiError: 409, no owner is left. A finalizer writes without one instead, or it could never finish.
         ValueError: A reference is incomplete, or names a known owner where the collector will not find it.
     """
-    unchanged = set(map(identity, present))
+    if known and wanted:
+        run.history.add_owners(known)
+    unchanged = {*map(identity, references_of(known))} if keeps_owners and isinstance(known, KubeObject) else ()
+    exists = known is not None
     safe, refusal = [], None
     for reference in wanted:
         kept = identity(reference) in unchanged
@@ -103,7 +109,7 @@ async def safe_references(
                 safe.append(reference)
             case _Owner.FINALIZING if not exists:
                 safe.append(reference)
-            case _Owner.UNKNOWN if reference["uid"] not in set_before:
+            case _Owner.UNKNOWN if not (known and run.history.has_lost_owner(known, reference["uid"])):
                 safe.append(reference)
             case _Owner.OUT_OF_SCOPE:
                 text = f"{resource} is cluster-scoped and cannot be owned by a {reference['kind']}, which {state.value}"
@@ -153,7 +159,12 @@ async def _resource_of(run: RunWriter, reference: Reference) -> Resource | None:
     """Return the resource of an owner, in the version that an informer has."""
     if identity(reference)[:2] == identity(await own_reference(run))[:2]:
         return run.resource
-    found = await run.writer.kind_of.resource(reference["apiVersion"], reference["kind"])
+    try:
+        found = await run.writer.kind_of.resource(reference["apiVersion"], reference["kind"])
+    except ApiError as error:
+        if error.status != 403:
+            raise
+        return None
     followed = (informer.resource for informer in run.writer.informers())
     return found and next((one for one in followed if (one.group, one.plural) == (found.group, found.plural)), found)
 
@@ -167,24 +178,36 @@ async def _read(run: RunWriter, resource: Resource, key: str) -> KubeObject | No
     return await run.writer.read_by_patch(resource, key)  # the operator may have applied this owner
 
 
+def defer_owner(run: RunWriter, target: Target, obj: KubeObject, wanted: Sequence[Reference], *, created: bool) -> None:
+    """Note after a finalizer's apply whether the run's object is still to become the owner."""
+    own = next((one for one in wanted if one["uid"] == run.object.uid), None)
+    if own is None or ORPHAN in run.object.metadata.finalizers:
+        run.history.deferred_owners.pop(target, None)
+    elif created and not references_of(obj) and run.object.namespace in {"", obj.namespace}:
+        run.history.deferred_owners[target] = obj.uid, own
+
+
 async def set_deferred_owners(run: RunWriter, *, finalized: bool) -> None:
     """Give the objects that a finalizer has created their owners, once that no longer deletes them during the clean-up."""
     if not finalized and FOREGROUND in run.object.metadata.finalizers:
         return
     deferred = run.history.deferred_owners
-    for (resource, key, uid), references in list(deferred.items()):
+    for (resource, key, manager), (uid, reference) in list(deferred.items()):
         try:
-            await run.perform(key, partial(_set_owners, run, resource, key, uid, references))
+            await run.perform(key, partial(_set_owners, run, resource, key, uid, reference))
         except ApiError as error:
             if error.status not in {400, 403, 422}:
                 raise
             text = "controller %s: %s %s gets no owner and will stay; delete it in the finalizer: %s"
             _log.warning(text, run.controller, resource, key, error)
-        del deferred[resource, key, uid]
+        del deferred[resource, key, manager]
 
 
-async def _set_owners(run: RunWriter, resource: Resource, key: str, uid: str, references: list[Reference]) -> None:
+async def _set_owners(run: RunWriter, resource: Resource, key: str, uid: str, reference: Reference) -> None:
+    owner = await run.writer.read(run.resource, run.object.key)
+    if owner and ORPHAN in owner.metadata.finalizers:  # it was deleted once more, to keep its dependents
+        return
     found = await run.writer.read_by_patch(resource, key)
     if found and found.uid == uid and not references_of(found):
-        metadata = {"uid": uid, "resourceVersion": found.resource_version, "ownerReferences": references}
+        metadata = {"uid": uid, "resourceVersion": found.resource_version, "ownerReferences": [reference]}
         await run.patch(resource, key, {"metadata": metadata})

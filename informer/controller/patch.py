@@ -29,7 +29,6 @@ class Patcher:
     def __init__(self, run: RunWriter) -> None:
         self._run = run
         self._object = run.object
-        self._owners_seen = {one.uid for one in run.object.metadata.owner_references}
         self._lock = asyncio.Lock()  # concurrent patches of one run would conflict with each other
 
     async def patch_status(self, status: Mapping[str, Any], conditions: Sequence[Condition], *, replace: bool) -> None:
@@ -83,33 +82,19 @@ class Patcher:
             return await self._send(patch, hash((name, present)), exact=True)
 
     async def _safe_metadata(self, metadata: Mapping[str, Any], *, exact: bool) -> dict[str, Any]:
-        run, safe = self._run, dict(metadata)
+        run, known, safe = self._run, self._object, dict(metadata)
         if "finalizers" in metadata:
             # The list was made before the object was deleted, and must not change how its dependents are treated.
             given = metadata["finalizers"] or ()
-            unseen = {ORPHAN, FOREGROUND} & {*self._object.metadata.finalizers} - {
-                *run.object.metadata.finalizers,
-                *given,
-            }
-            if unseen:
+            added = {*known.metadata.finalizers} - {*run.object.metadata.finalizers, *given}
+            if unseen := added & {ORPHAN, FOREGROUND}:
                 safe["finalizers"] = [*given, *unseen]
         if wanted := metadata.get("ownerReferences"):
-            present = references_of(self._object if isinstance(self._object, KubeObject) else None)
-            # An owner that this patch removes may be the only one that keeps the object alive.
-            removes = {*map(identity, present)} - {*map(identity, wanted)}
-            had = self._owners_seen - {one["uid"] for one in present}
-            safe["ownerReferences"] = (
-                await safe_references(
-                    run,
-                    run.resource,
-                    run.object.key,
-                    wanted,
-                    exists=True,
-                    present=present if exact and not removes else (),
-                    set_before=had,
-                )
-                or None
-            )
+            run.history.add_owners(run.object)
+            present = references_of(known if isinstance(known, KubeObject) else None)
+            keeps = exact and {*map(identity, present)} <= {*map(identity, wanted)}
+            owners = await safe_references(run, run.resource, known.key, wanted, known, keeps_owners=keeps)
+            safe["ownerReferences"] = owners or None
         return safe
 
     async def _until_no_conflict(self, attempt: Callable[[bool], Awaitable[KubeObject]]) -> KubeObject:
@@ -144,7 +129,8 @@ class Patcher:
                 raise DeletedError(error.message, status=404, reason=error.reason) from error
             raise
         self._object = found
-        self._owners_seen |= {one.uid for one in found.metadata.owner_references}
+        if metadata.get("ownerReferences"):
+            run.history.add_owners(found)
         if run.history.add(target, Record(digest, found.uid)) and isinstance(known, KubeObject):
             run.history.quarrels += Quarrel.find(run.resource, patch, known, found)
         return found

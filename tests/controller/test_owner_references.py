@@ -267,3 +267,52 @@ async def test_an_unreadable_owner(server, site, collector, parent):
 
     with pytest.raises(ApiError, match="was removed from its owners"):
         await once(server, act, owning())
+
+
+@pytest.mark.parametrize("path", ["apply", "patch"])
+async def test_orphaned_between_runs(server, collector, parent, caplog, path):
+    """When an unreadable owner has orphaned an object some runs ago, it should not be put back."""
+    server.forbid(SECRETS)
+    runs = []
+
+    async def reconcile(_, context):
+        runs.append(await context.apply(CONFIG_MAPS, config_map("other")))
+        if len(runs) not in {2, 3}:
+            await PATHS[path](context, [reference(parent)])
+        return Requeue.after(1)
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(0.5)
+        server.delete(SECRETS, "parent", namespace="shop", propagation="Orphan")
+        collector.settle()
+        await asyncio.sleep(4)
+    collector.settle()
+    assert collector.deleted == []
+    assert "allow `get`" in caplog.text
+
+
+async def test_no_right_to_discovery(server, parent):
+    """When the role allows nothing but the write, it should still be sent with the author's owner."""
+    refusal = faults.status_answer(403, "Forbidden", "no")
+    server.faults.add(match(when=lambda request: request.path == "/api/v1"), refusal, times=None)
+    assert owners(await once(server, lambda _, context: PATHS["apply"](context, [reference(parent)]))) == ["parent"]
+
+
+@pytest.mark.parametrize("by", ["the finalizer", "a user"])
+async def test_a_backup_is_kept(server, collector, by):
+    """When an object that a finalizer has created is released before it got its owner, it should never get it."""
+
+    async def finalize(_, context):
+        if not server.objects(CONFIG_MAPS):
+            await context.apply(CONFIG_MAPS, config_map())
+        if by == "a user":
+            server.delete(WEBSITES, "a", namespace="shop", propagation="Orphan")
+            await asyncio.sleep(0.1)
+        else:
+            await context.apply(CONFIG_MAPS, config_map(), owned=False)
+
+    async with operating(server, lambda *_: asyncio.sleep(0), lambda _, one: one.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Foreground")
+        await asyncio.sleep(2)
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
