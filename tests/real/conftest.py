@@ -90,6 +90,13 @@ def core_kubeconfig() -> Path:
 
 
 @pytest.fixture
+def realapi_cluster(core_kubeconfig: Path) -> None:
+    """Skips the test on a cluster such as kind."""
+    if not core_kubeconfig.with_name("kubelet.pid").exists():
+        pytest.skip("needs the simulated nodes or the static tokens of a cluster that the realapi script has started")
+
+
+@pytest.fixture
 def old_kubeconfig() -> Path:
     return _find("old", "API server of Kubernetes 1.20")
 

@@ -28,7 +28,7 @@ from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, token_of, wa
 from tests.real.test_certificates_real import authority_of
 from tests.real.watching import until
 
-pytestmark = [pytest.mark.real, pytest.mark.one_client]
+pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 CONFIG_MAPS = Resource.parse("configmaps.v1")
 SECRETS = Resource("", "v1", "secrets", kind="Secret")

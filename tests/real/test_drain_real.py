@@ -22,7 +22,7 @@ from tests.docs.pages import DOCS, page, tables
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
 from tests.real.draining import NODES, PODS, Pool, record
 
-pytestmark = [pytest.mark.real, pytest.mark.one_client]
+pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 DAEMON_SETS = Resource("apps", "v1", "daemonsets", kind="DaemonSet")
 

@@ -29,7 +29,7 @@ from tests.clients import CLIENTS
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, cluster_of
 from tests.real.draining import Pool
 
-pytestmark = [pytest.mark.real, pytest.mark.one_client]
+pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
 
 # For policy/v1beta1, and for states that a controller would end at once.
 old_only = pytest.mark.parametrize("server", ["old"], indirect=True)
