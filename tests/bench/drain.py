@@ -1,6 +1,6 @@
 """`python -m tests.bench.drain [--out docs]`: `eviction.drain` beside `kubectl drain`, on a control plane of its own.
 
-Needs kubectl on PATH, and INFORMER_TEST_SHARED as the tests against real servers do.
+Needs INFORMER_TEST_SHARED, as the tests against real servers do. kubectl is the one that comes with that cluster.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import asyncio
 import json
 import os
 import re
-import shutil
+import subprocess
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -21,7 +21,7 @@ from attrs import frozen
 import eviction
 import informer
 from informer.testing.eviction import BUDGETS
-from tests.real.clusters import Cluster
+from tests.real.clusters import Cluster, shared_files
 from tests.real.draining import Pool, record
 from tests.real.servers import OwnServer, own_server
 
@@ -210,6 +210,8 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
     file, page = out / "performance-drains.json", out / "performance.md"
     results = json.loads(file.read_text()) if file.exists() else {}
     out.mkdir(parents=True, exist_ok=True)
+    program = subprocess.check_output([shared_files() / "realapi" / "realapi", "kubectl"], text=True)
+    os.environ["PATH"] = f"{Path(program.strip()).parent}{os.pathsep}{os.environ['PATH']}"
     for part in parts:
         with own_server("cluster") as server:
             results[part] = asyncio.run(measure(server, part, nodes))
@@ -220,19 +222,14 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
     print(document(results))
 
 
-def missing() -> str:
-    """Return what this benchmark needs and does not find."""
-    if not os.environ.get("INFORMER_TEST_SHARED"):
-        return "INFORMER_TEST_SHARED names no directory with the script that starts a cluster"
-    return "" if shutil.which("kubectl") else "kubectl is not on PATH"
-
-
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.bench.drain", description=__doc__)
     parser.add_argument("--part", action="append", choices=["scenes", "fleet"], help="default: both")
     parser.add_argument("--nodes", type=int, default=100, choices=range(10, 501, 10), metavar="N", help="of the fleet")
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
+    parser.add_argument("--if-possible", action="store_true", help="exit with 0 if no cluster can be started")
     options = parser.parse_args()
-    if missing():
-        parser.error(missing())
+    if not os.environ.get("INFORMER_TEST_SHARED"):
+        why = "INFORMER_TEST_SHARED names no directory with the script that starts a cluster"
+        parser.exit(0 if options.if_possible else 2, f"Drains are not measured: {why}.\n")
     run(options.out, options.part or ["scenes", "fleet"], options.nodes)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from attrs import frozen
-from hypothesis import event, given, settings
+from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
 
 from eviction import DrainError, NodeProgress, drain
@@ -127,6 +127,7 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
 
 @settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
 @given(SCENES)
+@example(Scene([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
 def test_any_drain(scene: Scene) -> None:
     """When anything happens, it should never be done too early, evict only what has to go, and end by the deadline."""
 
