@@ -230,6 +230,8 @@ class LeaderElector:
 
     async def _keep_renewing(self, lease: Lease, leadership: _Leadership, sent_at: float | None) -> None:
         """Renew until another process has the lease, or until this is cancelled."""
+        # Attempts overlap, so none has to be cut short: after a stall, the oldest is the first to be answered.
+        lease.request_timeout = self._renew_deadline
         while sent_at is not None:
             await asyncio.sleep(sent_at + self._retry_period - asyncio.get_running_loop().time())
             sent_at = await self._renew(lease, leadership)
@@ -245,13 +247,16 @@ class LeaderElector:
         """
         result: asyncio.Future[float | None] = asyncio.get_running_loop().create_future()
 
+        def report(reason: str) -> None:
+            if reason != leadership.last_error and not result.done():
+                _log.warning("%s could not renew the lease %s, and tries again: %s", self.identity, lease, reason)
+                leadership.last_error = reason
+
         async def attempt() -> None:
             try:
                 sent_at = await lease.acquire()
             except Exception as error:  # noqa: BLE001 - only the deadline ends the attempts
-                if str(error) != leadership.last_error and not result.done():
-                    _log.warning("%s could not renew the lease %s, and tries again: %s", self.identity, lease, error)
-                    leadership.last_error = str(error)
+                report(str(error))
             else:
                 if not result.done():
                     result.set_result(sent_at)
@@ -263,6 +268,8 @@ class LeaderElector:
                     attempts.append(group.create_task(attempt(), name=f"request for the lease {lease}"))
                 delay = min(self._retry_period, max(leadership.seconds_left / 2, self._retry_period / 16))
                 await asyncio.wait([result], timeout=delay)
+                if leadership.seconds_left < self._renew_deadline / 2:
+                    report(leadership.last_error or "no answer")
             for task in attempts:
                 task.cancel()
         return result.result()

@@ -44,7 +44,7 @@ class Lease:
         """A client whose last request was answered. Each request has a client to itself, so a failure closes no other's."""
         self._namespace, self._name = namespace, name
         self._identity, self._duration = identity, duration
-        self._request_timeout = request_timeout
+        self.request_timeout = self._release_timeout = request_timeout
         self._on_reconnect = on_reconnect
         self._failing = False
         self._current: Mapping[str, Any] | None = None
@@ -111,7 +111,7 @@ class Lease:
     async def close(self) -> None:
         """Release it if it is ours, so that a standby need not wait."""
         clock, reason = asyncio.get_running_loop().time, "no answer"
-        end = clock() + self._request_timeout
+        end = clock() + self._release_timeout
         try:
             async with asyncio.timeout_at(end):
                 while self._written:
@@ -172,7 +172,7 @@ class Lease:
         api, self._idle_api = self._idle_api or api_client.with_own_connections(self._api), None
         path, answered = _LEASES.path(self._namespace, name), False
         try:
-            text = await request(api, method, path, body=body, timeout=self._request_timeout)
+            text = await request(api, method, path, body=body, timeout=self.request_timeout)
             answered = True
         except ApiError as error:
             answered = error.status in {404, 409}

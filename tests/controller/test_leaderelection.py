@@ -260,6 +260,17 @@ async def test_a_slow_server(server: FakeApiServer, api: Any, fault: faults.Faul
     await server.wait_until(lambda: server.open_connections == 0, timeout=10)
 
 
+async def test_a_late_answer(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When a renewal is answered just before the deadline and later attempts not at all, it should count, and be logged as late."""
+    async with LeaderElector(api, "operator").lead() as leadership:
+        server.faults.add(match("update", LEASES), faults.Delay(7.9))
+        rule = server.faults.add(match("get", LEASES), faults.NoAnswer(), times=None)
+        await asyncio.sleep(15)
+        leadership.check()
+        server.faults.remove(rule)
+    assert caplog.text.count("tries again: no answer") == 1
+
+
 async def test_many_refused_writes(server: FakeApiServer) -> None:
     """When reads work and a hundred writes in a row fail before the deadline, the leader should still know its own record."""
     async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
