@@ -25,7 +25,7 @@ ERROR_BYTES = 64 << 10
 """How much of an error body is read."""
 _MESSAGE_CHARACTERS = 1000
 # Bytes of a stream taken at a time. All that has arrived may be megabytes, which to copy would hold the loop.
-_BATCH = 64 << 10
+_BATCH = 256 << 10
 _REASON_CHARACTERS = 100
 PAGE_BYTES = 256 << 20
 """How large one answer to a LIST may be, so that one without an end cannot fill memory."""
@@ -34,7 +34,7 @@ BUSY_RATE = 200
 """Events a second from which a watch is read in batches."""
 BUSY_DELAY = 0.018
 """Seconds for which a batch is collected."""
-BUSY_BYTES = 128 << 10
+BUSY_BYTES = 256 << 10
 """A batch of this size is read at once."""
 _BUSY_EVENTS = 5  # the rate is taken over at least so many: the few writes of one reconciliation are no busy stream
 # Linux wakes a waiting reader when the mark is lowered, since 4.18. Elsewhere events might wait for the next one.

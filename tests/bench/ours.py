@@ -125,7 +125,7 @@ DECODERS = {
 class _GuardedShard(Shard):
     """A shard whose server does not select: every event comes, and those of other shards go no further than the source."""
 
-    selector = ""
+    selector = Shard(0, 1).selector
 
 
 class _Unpaged:
