@@ -63,7 +63,9 @@ class Apply:
         if resource.namespaced:
             metadata["namespace"] = self.key.rpartition("/")[0]
         self._run, self._resource, self._adopt, self._shared = run, resource, adopt, shared
-        self._body = _without_string_data(resource, {**body, "metadata": metadata})
+        # A deep copy: it is sent later, and another run may have filled the same template by then.
+        text = encode({**body, "metadata": metadata})
+        self._body = _without_string_data(resource, decode_json(text))
         self._is_own_object = (resource, self.key) == (run.resource, run.object.key)
         # An object that owned itself would wait for itself in a foreground deletion.
         self._adds_owner = owned and not shared and "ownerReferences" not in metadata and not self._is_own_object
@@ -77,7 +79,7 @@ class Apply:
         name = run.writer.name
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
         self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
-        self.digest = hash((encode(self._body), self._adds_owner))
+        self.digest = hash((text, self._adds_owner))
 
     async def apply(self) -> KubeObject:
         """Bring the object to the state of the body."""
@@ -268,7 +270,7 @@ def _without_string_data(resource: Resource, body: dict[str, Any]) -> dict[str, 
     """Move the `stringData` of a Secret into `data`. The server does too, but then notes no manager for those keys."""
     if (resource.group, resource.plural) != ("", "secrets"):
         return body
-    for name, text in decode_json(encode(body.pop("stringData", None) or {})).items():  # a UUID is text in JSON
+    for name, text in (body.pop("stringData", None) or {}).items():
         if not isinstance(text, str | None):
             raise TypeError(f"stringData[{name!r}] of a Secret must be a string, not {type(text).__name__}")
         body["data"] = {**(body.get("data") or {}), name: b64encode((text or "").encode()).decode()}

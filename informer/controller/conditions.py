@@ -42,7 +42,7 @@ def merge_conditions(
             "type": condition.type,
             "status": status,
             "reason": condition.reason,
-            "message": condition.message[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
+            "message": (condition.message or "")[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
             "lastTransitionTime": old.get("lastTransitionTime", now) if old.get("status") == status else now,
             **({"observedGeneration": generation} if generation else {}),
         }

@@ -9,7 +9,7 @@ from typing import Any
 from informer.controller.apply import Apply
 from informer.controller.conditions import Condition
 from informer.controller.failures import RetryError, TerminalError
-from informer.controller.merge_patch import encode
+from informer.controller.merge_patch import encode, plain_copy
 from informer.controller.patch import Patcher
 from informer.controller.run_writer import RunWriter
 from informer.controller.writer import Write
@@ -58,6 +58,7 @@ class Context:
             ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
             NotLeaderError: The lease is lost, or may be.
         """
+        status = plain_copy(status, self._run.writer.api)
         await self._run.perform(self.key, lambda: self._patcher.patch_status(status, conditions, replace=replace))
 
     async def patch(self, patch: Mapping[str, Any], /, *, exact: bool = False) -> KubeObject:
@@ -72,6 +73,7 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
             ValueError: An owner reference in it cannot be right.
         """
+        patch = plain_copy(patch, self._run.writer.api)
         return await self._run.perform(self.key, lambda: self._patcher.patch(patch, exact=exact))
 
     # ------------------------------------------------------------------ any object
@@ -191,10 +193,11 @@ class Context:
 def _plain(answer: Any) -> dict[str, Any]:
     metadata = getattr(answer, "metadata", None)
     return {
+        "kind": "PartialObjectMetadata",
         "metadata": {
             "name": getattr(metadata, "name", None) or "",
             "namespace": getattr(metadata, "namespace", None) or "",
             "uid": getattr(metadata, "uid", None) or "",
             "resourceVersion": getattr(metadata, "resource_version", None) or "",
-        }
+        },
     }
