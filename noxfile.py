@@ -26,6 +26,8 @@ SUPPORTED = ["3.11", "3.12", "3.13", "3.14", "3.15"]
 OTHERS = [version for version in SUPPORTED if version != RUNNING]
 # How long eight threads hammer the throttle; a plain `pytest` does it for one second.
 THREADS = {"EVICTION_HAMMER_SECONDS": os.environ.get("EVICTION_HAMMER_SECONDS", "5")}
+# A test that hangs fails with the stacks of its threads, and the others go on.
+NO_HANGS = ("--override-ini=faulthandler_timeout=600", "--override-ini=faulthandler_exit_on_timeout=true")
 NEWEST, OLDEST = "tests/constraints.txt", "tests/constraints-oldest.txt"
 # What mypy says does not depend on the other packages, and some sessions do without it.
 UNTYPED = ("--ignore=tests/test_typing.py", "--deselect=tests/docs/test_programs.py::test_programs_are_typed")
@@ -38,6 +40,8 @@ def _install(session: nox.Session, *groups: str, constraints: str = NEWEST) -> N
 
 
 def _pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = None) -> None:
+    # Container images often turn bytecode off; then each process that a test starts compiles its imports again.
+    session.env["PYTHONDONTWRITEBYTECODE"] = ""
     session.run("python", "-m", "pytest", *arguments, *session.posargs, env=env)
 
 
@@ -45,7 +49,7 @@ def _pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = 
 def tests(session: nox.Session) -> None:
     """The tests that need no server, on the running Python and all of its cores."""
     _install(session, "tests", "types", "clients", "peers")
-    _pytest(session, "-m", "not real", "--numprocesses=auto", "--dist=worksteal", env=THREADS)
+    _pytest(session, "-m", "not real", "--numprocesses=auto", "--dist=worksteal", *NO_HANGS, env=THREADS)
 
 
 @nox.session(python=["3.13t", "3.14t"], tags=["free-threaded"])
@@ -77,7 +81,9 @@ def real(session: nox.Session) -> None:
         session.error("INFORMER_TEST_KUBECONFIGS names no kubeconfig; every test would be skipped")
     _install(session, "tests", "types", "clients")
     # More processes than cores, since these tests mostly wait. By file, since the tests of a file may share a server.
-    _pytest(session, "-m", "real", "--numprocesses=4", "--dist=loadfile", "--override-ini=testpaths=tests/real")
+    _pytest(
+        session, "-m", "real", "--numprocesses=4", "--dist=loadfile", "--override-ini=testpaths=tests/real", *NO_HANGS
+    )
 
 
 @nox.session

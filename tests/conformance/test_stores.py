@@ -6,7 +6,6 @@ import asyncio
 import functools
 import gc
 import random
-import sys
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -309,15 +308,15 @@ async def test_typed_objects(source: FakeListerWatcher) -> None:
     assert {type(size) for size in added + deleted} == {Size}
 
 
-async def test_options_need_no_metrics(source: FakeListerWatcher) -> None:
+async def test_options_need_no_metrics(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
     """When there is no registry, nothing should be published anywhere."""
+    default = CollectorRegistry()  # managers of earlier tests have used the real one
+    monkeypatch.setattr("prometheus_client.REGISTRY", default)
+    monkeypatch.setattr("prometheus_client.registry.REGISTRY.register", default.register)
     assert InformerOptions().registry is None
     async with following(source) as (informer, _):
         assert names(informer) == []
-    assert "prometheus_client" in sys.modules  # imported by this module, and yet:
-    from prometheus_client import REGISTRY
-
-    assert not [family.name for family in REGISTRY.collect() if family.name.startswith("informer")]
+        assert not list(default.collect())
 
 
 async def test_page_of_a_script_is_repeated() -> None:
