@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import argparse
 import sys
+from contextlib import suppress
 from importlib.metadata import version
 from typing import NoReturn
 
 from informer import timeouts
+from informer.checks.formats import parse_duration
 from informer.cli.checks import KINDS, parse_check
 from informer.resource import require_namespace
 
@@ -111,11 +113,19 @@ def _target(command: argparse.ArgumentParser) -> None:
     command.add_argument("--context", help="of the kubeconfig; default: its current one")
     command.add_argument(
         "--request-timeout",
-        type=float,
+        type=_timeout,
         default=timeouts.REQUEST,
         metavar="N",
-        help="seconds for a page of a list, or to open a watch (default: %(default)g)",
+        help="seconds, or a duration such as 5m, for a page of a list, or to open a watch (default: %(default)g)",
     )
+
+
+def _timeout(text: str) -> float:
+    with suppress(ValueError):
+        seconds = parse_duration(f"{text}s" if text.replace(".", "").isdigit() else text) / 1e9
+        if seconds >= 1:
+            return seconds
+    raise argparse.ArgumentTypeError(f"it must be at least 1 second, such as 300 or 5m, not {text!r}")
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
@@ -143,6 +153,4 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         value = getattr(options, name, None)
         if value is not None and not 0 <= value < float("inf"):
             whole.error(f"--{name} must be a number of seconds, not {value}")
-    if not 1 <= getattr(options, "request_timeout", 1) < float("inf"):
-        whole.error(f"--request-timeout must be at least 1 second, not {options.request_timeout}")
     return options

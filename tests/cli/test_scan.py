@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from informer import Resource
+from informer.cli.parser import parse
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, PODS, Cli, nodepools_crd, pool
 
@@ -421,3 +422,21 @@ async def test_a_bundle(server: FakeApiServer, cli: Cli, tmp_path: Path, documen
     file = tmp_path / "bundle.yaml"
     file.write_text(yaml.safe_dump_all(documents), encoding="utf-16")
     assert "an integer, not a string" in (await cli("scan", "nodepools", "-A", "--crd-file", str(file))).out
+
+
+@pytest.mark.parametrize("given", ["200", "3m20s"])
+async def test_request_timeout(server: FakeApiServer, cli: Cli, given: str) -> None:
+    """When a list takes too long, it should name the option, which takes seconds or kubectl's durations."""
+    server.create(NODEPOOLS, {"metadata": {"name": "slow"}})
+    server.faults.add(match("list", NODEPOOLS), faults.Delay(199), times=None)
+    assert "raise --request-timeout" in (await cli("scan", "nodepools")).error
+    assert (await cli("scan", "nodepools", "--request-timeout", given)).code == 0
+    assert (await cli("watch", "nodepools", "--request-timeout", given, "--seconds", "210")).code == 0
+
+
+@pytest.mark.parametrize("given", ["0", "10ms", "nan", "inf", "soon"])
+def test_impossible_request_timeout(given: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """When no request could have that timeout, it should show one that works."""
+    with pytest.raises(SystemExit, match="2"):
+        parse(["scan", "nodepools", "--request-timeout", given])
+    assert "such as 300 or 5m" in capsys.readouterr().err
