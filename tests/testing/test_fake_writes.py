@@ -513,3 +513,24 @@ def test_kinds_and_scopes(name: str, kind: str, namespace: str | None):
     resource = Resource.parse(name)
     made = FakeCluster([resource]).create(resource, {"metadata": {"name": "a"}})
     assert (made["kind"], made["metadata"].get("namespace")) == (kind, namespace)
+
+
+@pytest.mark.parametrize(
+    ("given", "sent", "status"), [("", "NodePool", 200), ("", "Pool", 422), ("Nodepool", "NodePool", 422)]
+)
+async def test_a_guessed_kind(server: FakeApiServer, http: Http, given: str, sent: str, status: int):
+    """When the kind was guessed from the plural, it should not refuse a patch for its capital letters."""
+    pools = Resource("example.test", "v1", "nodepools", kind=given)
+    server.add_resource(pools)
+    server.create(pools, {"metadata": {"name": "a"}})
+    assert (await http("PATCH", pools.path("default", "a"), {"kind": sent}, kind=MERGE))[0] == status
+
+
+@pytest.mark.parametrize(
+    "content", [{"stringData": "a"}, {"stringData": {"a": 1}}, {"stringData": {"a": ""}, "data": "a"}]
+)
+def test_malformed_secret(content: dict):
+    """When the content of a Secret is no map of strings, it should be refused with a Status."""
+    secrets = Resource.parse("secrets.v1")
+    with pytest.raises(StatusError, match="400"):
+        FakeCluster([secrets]).create(secrets, {"metadata": {"name": "a"}, **content})

@@ -62,10 +62,11 @@ def built_in(resource: Resource) -> BuiltIn | None:
 
 def _decode_secret(secret: Object) -> None:
     """`stringData` can only be written: it ends up in `data`."""
-    data = secret.pop("data", None) or {}
-    for key, text in (secret.pop("stringData", None) or {}).items():
-        if not isinstance(text, str | None):
-            raise DecodeError("json: cannot unmarshal into Go struct field Secret.stringData of type string")
+    data, texts = secret.pop("data", None) or {}, secret.pop("stringData", None) or {}
+    maps = isinstance(data, dict) and isinstance(texts, dict)
+    if texts and not (maps and all(isinstance(text, str | None) for text in texts.values())):
+        raise DecodeError("json: cannot unmarshal into Go struct field Secret.stringData of type string")
+    for key, text in texts.items():
         data[key] = base64.b64encode((text or "").encode(errors="replace")).decode()
     secret |= ({"data": data} if data else {}) | {"type": secret.pop("type", None) or "Opaque"}
 

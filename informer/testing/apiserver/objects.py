@@ -410,7 +410,10 @@ class Objects:
     def _check_kind(served: Served, name: str, obj: Mapping[str, Any], options: WriteOptions) -> None:
         if options.direct:
             return  # a test may use one object for several resources
-        for member, value in (("kind", served.kind), ("apiVersion", served.api_version)):
+        kind = served.kind
+        if not (served.resource.kind or served.built_in) and str(obj.get("kind")).capitalize() == kind:
+            kind = obj["kind"]  # ours is guessed from the plural, which has no capital letters
+        for member, value in (("kind", kind), ("apiVersion", served.api_version)):
             if (obj.get(member) or value) != value:
                 fault = (member, "Invalid value", f"{json.dumps(obj[member])}: must be {value}")
                 raise api_errors.invalid(served.resource, name, served.kind, [fault])
