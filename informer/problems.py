@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
-from typing import TypeAlias
+from importlib import import_module
+from typing import TYPE_CHECKING, TypeAlias
 
 from attrs import field, frozen
 
@@ -107,3 +108,12 @@ def path_text(path: Path) -> str:
         else:
             text += f"[{json.dumps(part)}]".replace("\x7f", "\\u007f")
     return text
+
+
+if not TYPE_CHECKING:  # or a type checker would accept any name
+
+    def __getattr__(name: str) -> type:
+        """Find the classes that were released in this module, for the pickles and imports that name it."""
+        if name in {"QuarantinedObject", "Content"}:
+            return getattr(import_module("informer.quarantined"), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

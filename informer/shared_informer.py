@@ -365,8 +365,10 @@ class SharedInformer(Generic[T]):
             InformerError: the informer was not started, or ended before.
         """
         self._require_started()
-        scopes = [self._scope_of(namespace)] if namespace else self._all()
-        await waiting.for_each(scopes, lambda scope: waiting.for_version(scope, resource_version, timeout))
+        if namespace:
+            await waiting.for_version(self._scope_of(namespace), resource_version, timeout)
+        else:
+            await waiting.for_each(self._all(), lambda scope: waiting.for_version(scope, resource_version, timeout))
 
     async def wait_until(
         self,

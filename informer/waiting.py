@@ -8,9 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
-from informer.cache.handlers import (
-    is_asynchronous,
-)
+from informer.cache.handlers import is_asynchronous
 from informer.cache.reflector_state import is_decimal
 from informer.errors import ApiError, InformerError, SyncError
 from informer.health import ConnectionStatus

@@ -590,3 +590,13 @@ async def test_health_of_each_namespace(server: FakeApiServer, factory: Informer
     await informer.remove_namespace("b")
     assert informer.health.namespaces.keys() == {"a", "c"}
     assert not factory.informer(WIDGETS).health.namespaces
+
+
+async def test_version_of_a_removed_namespace(factory: InformerFactory) -> None:
+    """When the one namespace that a caller waits for is removed, it should not pretend that the version has come."""
+    informer = factory.informer(WIDGETS, namespace=["a", "b"])
+    waiting = asyncio.create_task(informer.wait_for_version("9999", timeout=60, namespace="a"))
+    await asyncio.sleep(1)
+    await informer.remove_namespace("a")
+    with pytest.raises(InformerError, match="has ended"):
+        await waiting

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import json
+import pickle
 from datetime import UTC, datetime
 
 import pytest
@@ -269,3 +270,9 @@ def test_a_check_of_ones_own_tells_what_a_sensitive_object_should_have():
     assert "data.tier" in bad.summary
     assert "(expected: gold or silver)" in bad.summary
     assert "planted" not in bad.summary
+
+
+def test_where_the_first_release_had_it():
+    """When a pickle or an import names the module that QuarantinedObject was released in, it should be found."""
+    assert pickle.loads(b"cinformer.problems\nQuarantinedObject\n.") is QuarantinedObject
+    assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
