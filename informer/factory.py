@@ -26,7 +26,7 @@ from informer.options import InformerOptions
 from informer.quarantined import QuarantinedObject
 from informer.resource import Resource, require_namespace, require_resource
 from informer.scope import PerNamespace
-from informer.selectors import require_selector
+from informer.selectors import field_terms, require_selector
 from informer.shared_informer import SharedInformer
 
 T = TypeVar("T")
@@ -44,7 +44,7 @@ class _Selection:
 
     def widened(self) -> _Selection:
         """The same without the selectors that an object can leave. It keeps its name and its node, as it does its shard."""
-        terms = re.split(r"(?<!\\),", self.field_selector)
+        terms = field_terms(self.field_selector)
         fixed = [term for term in terms if re.match(r"\s*(metadata\.name|spec\.nodeName==?[^=])", term)]
         return evolve(self, label_selector="", field_selector=",".join(fixed))
 

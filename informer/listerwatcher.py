@@ -7,8 +7,7 @@ beside its value, so T needs no metadata of its own, and an unreadable object st
 from __future__ import annotations
 
 import builtins
-import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
@@ -16,7 +15,6 @@ from attrs import field, frozen
 from msgspec import Struct
 
 from informer import timeouts
-from informer._aio import TimeSlice
 from informer.objects import describe_value
 from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
@@ -131,10 +129,6 @@ class ListOptions:
             raise ValueError(f"limit is {value}; it must be at least 1, or None for no limit")
 
 
-def _ignore() -> None:
-    pass
-
-
 @frozen(kw_only=True)
 class WatchOptions:
     """The parameters of one WATCH request.
@@ -144,15 +138,12 @@ class WatchOptions:
         timeout: seconds after which the server is asked to end the stream (`timeoutSeconds`).
         send_initial_events: a streaming list: all objects first, then the marked bookmark, then changes (KEP-3157).
         request_timeout: seconds until the watch must be open.
-        on_activity: for the source to call when events have arrived. It shows that the stream is alive even if a filter
-            lets none of them through.
     """
 
     resource_version: str
     timeout: float = timeouts.WATCH
     send_initial_events: bool = False
     request_timeout: float = timeouts.REQUEST
-    on_activity: Callable[[], None] = field(default=_ignore, eq=False, repr=False)
 
 
 class ListerWatcher(Protocol[T_co]):
@@ -184,17 +175,3 @@ class ListerWatcher(Protocol[T_co]):
 
 Items: TypeAlias = builtins.list[Item[T_co] | Withheld]
 OnItem: TypeAlias = Callable[[Item[T_co] | Withheld], None]
-
-
-async def list_each(source: ListerWatcher[T_co], options: ListOptions, on_item: OnItem[T_co]) -> Page[T_co]:
-    """Fetch a page, call `on_item` with each item as early as the source allows, and return the page without items."""
-    fetch: Callable[..., Awaitable[Page[T_co]]] = source.list
-    # Only a method that names the argument: a wrapper that passes on `**kwargs` expects to find the items in the page.
-    streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
-    page = await (fetch(options, on_item=on_item) if streams else fetch(options))
-    time_slice = TimeSlice()
-    for item in page.items:
-        if time_slice.expired():
-            await time_slice.yield_to_loop()
-        on_item(item)
-    return Page([], page.resource_version, page.continue_token, page.unidentifiable)

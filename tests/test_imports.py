@@ -18,13 +18,13 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 # The folders and modules of `informer`, from the ground up. Each may import what stands in a row above it, and its own folder.
 LAYERS = [
     ["_base_errors"],
-    ["codec", "resource", "selectors", "errors", "timeouts"],
+    ["codec", "resource", "selectors", "errors", "timeouts", "activity"],
     ["objects", "_aio", "storage_errors"],
     ["problems"],
     ["fix_commands"],
     ["quarantined"],
     ["listerwatcher", "changes", "health", "metrics"],
-    ["checks"],
+    ["checks", "paging"],
     ["client", "cache", "degraded", "probes"],
     ["options"],
     ["scope"],

@@ -15,9 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Generic, Literal, Protocol, TypeVar
 
-from attrs import Factory, define, evolve
+from attrs import evolve
 
-from informer import timeouts
+from informer import activity, timeouts
 from informer._aio import TimeSlice
 from informer.cache.backoff import Backoff, Limiter
 from informer.cache.idle_timeout import IdleTimeout
@@ -40,12 +40,11 @@ from informer.listerwatcher import (
     Item,
     ListerWatcher,
     ListOptions,
-    Page,
     WatchOptions,
     Withheld,
-    list_each,
 )
 from informer.metrics import Recorder
+from informer.paging import Pager
 from informer.problems import excerpt
 from informer.resource import Resource
 from informer.storage_errors import is_storage_error
@@ -57,8 +56,6 @@ T_contra = TypeVar("T_contra", contravariant=True)
 
 BUGS = (AttributeError, NameError, TypeError)
 """Errors that no server and no network causes. They end the informer: another attempt would hide them for ever."""
-EMPTY_PAGES = 100
-"""So many empty pages end a LIST: a few are legal, but each costs a request."""
 RELIST_RETRY_SECONDS = 60.0
 """Seconds of watching before an overdue list is tried again. Unless a caller waits for it, each failure doubles them."""
 
@@ -359,12 +356,12 @@ class Reflector(Generic[T]):
         return await self._fetch_pages(ListOptions(resource_version="", limit=None))
 
     async def _fetch_pages(self, options: ListOptions) -> tuple[PendingList[T], str]:
-        pending, seen = self._store.collect(), _SeenPages()
+        pending, pager = self._store.collect(), Pager(self._source, self._state.name)
         version = None
 
         def add(item: Item[T] | Withheld) -> None:
-            if seen.first_key is None:
-                seen.first_key = item.key
+            if pager.first_key is None:
+                pager.first_key = item.key
             try:  # as `store_errors()`, which would cost time for each object
                 pending.add(item)
             except Exception as error:
@@ -372,13 +369,12 @@ class Reflector(Generic[T]):
 
         while True:
             try:
-                page = await list_each(self._source, evolve(options, request_timeout=self._request_timeout), add)
+                page = await pager.fetch(evolve(options, request_timeout=self._request_timeout), add)
             except ApiError as error:
                 if error.expired and options.continue_token and options.limit is not None:
                     raise _TokenExpiredError(str(error)) from error
                 raise
             self._state.on_page(more=bool(page.continue_token))
-            seen.add(page, self._state.name)
             version = page.resource_version if version is None else version
             pending.unidentifiable += page.unidentifiable
             if not page.continue_token:
@@ -410,17 +406,17 @@ class Reflector(Generic[T]):
             timeout=self._watch_timeout * (1 + self._rng()),
             send_initial_events=stream,
             request_timeout=self._request_timeout,
-            on_activity=idle.heard,
         )
-        async with self._source.watch(options) as events, idle:
-            watch = Watch(state.version, asyncio.get_running_loop().time(), heard=stream)
-            if stream:
-                state.streams.on_opened()
-                await self._fetch_and_publish(self._stream_list(events, idle))
-                self._phase = Phase.WATCH  # from here on an error is one of a watch, and no reason to list again
-            if not state.overdue:
-                self._connection.watch_opened()
-            await self._follow(events, idle, watch)
+        with activity.reported_to(idle.heard):
+            async with self._source.watch(options) as events, idle:
+                watch = Watch(state.version, asyncio.get_running_loop().time(), heard=stream)
+                if stream:
+                    state.streams.on_opened()
+                    await self._fetch_and_publish(self._stream_list(events, idle))
+                    self._phase = Phase.WATCH  # from here on an error is one of a watch, and no reason to list again
+                if not state.overdue:
+                    self._connection.watch_opened()
+                await self._follow(events, idle, watch)
         if idle.expired and self._phase is Phase.STREAM:
             message = f"nothing came for {idle.limit:.0f} s, and no mark that the list is complete"
             raise ApiError(message, reason="UnmarkedList")
@@ -519,31 +515,6 @@ class Reflector(Generic[T]):
 
 class _TokenExpiredError(Exception):
     """The server has compacted the snapshot of a continue token."""
-
-
-@define
-class _SeenPages:
-    """Detects a server that sends the same pages again and again: such a LIST would never end (kubescape#3859)."""
-
-    tokens: set[str] = Factory(set)
-    first_keys: set[str] = Factory(set)
-    empty: int = 0
-    first_key: str | None = None  # of the page that is arriving
-
-    def add(self, page: Page[T], name: str) -> None:
-        """Add a page.
-
-        Raises:
-            ApiError: it begins like an earlier one, has the same token, or is one empty page too many.
-        """
-        first_key, self.first_key = self.first_key, None
-        self.empty += first_key is None
-        if page.continue_token in self.tokens or first_key in self.first_keys or self.empty >= EMPTY_PAGES:
-            message = f"list {name}: the server repeats itself after {len(self.tokens)} pages"
-            raise ApiError(message, reason="RepeatedPages")
-        self.tokens.add(page.continue_token)
-        if first_key is not None:
-            self.first_keys.add(first_key)
 
 
 def describe(error: BaseException, resource: Resource) -> str:

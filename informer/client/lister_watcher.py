@@ -9,43 +9,31 @@ from __future__ import annotations
 import asyncio
 import logging
 import traceback
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 from typing import Any, Protocol
 
 from attrs import evolve
 
-from informer import timeouts
-from informer._aio import TimeSlice
-from informer.client import credentials, decoder, transport
+from informer import activity, timeouts
+from informer.client import credentials, transport
 from informer.client.api_client import find_api_client
-from informer.client.decoder import ItemDecoder, has_usable_key
+from informer.client.decoder import ItemDecoder
 from informer.client.list_reader import ListReader
 from informer.client.selection import KindFilter, Selection
 from informer.client.shard import Shard, require_shard
-from informer.codec import metadata, raw_json
-from informer.errors import ApiError, StreamBrokenError
-from informer.listerwatcher import (
-    Bookmark,
-    Deleted,
-    Event,
-    Items,
-    ListOptions,
-    OnItem,
-    Page,
-    WatchOptions,
-)
-from informer.objects import KubeObject, make_key
+from informer.client.watch_reader import WatchReader
+from informer.errors import ApiError
+from informer.listerwatcher import Event, Items, ListOptions, OnItem, Page, WatchOptions
+from informer.objects import KubeObject
 from informer.resource import Resource, require_resource
-from informer.selectors import compile_label_selector, require_selector
 
 _log = logging.getLogger("informer.api")
 
 _JSON = "application/json"
 # Ask for `as=PartialObjectMetadataList`, and a server sends the items of a list so.
 _METADATA_ONLY = "application/json;as={};g=meta.k8s.io;v=v1"
-_MARK = "k8s.io/initial-events-end"
 
 
 class CallsApi(Protocol):
@@ -106,21 +94,13 @@ class ApiListerWatcher:
         self._resource = resource
         self._path = resource.path(namespace)
         self._api = find_api_client(api_client)
-        selectors = {
-            "labelSelector": require_selector("label_selector", label_selector),
-            "fieldSelector": require_selector("field_selector", field_selector),
-            "shardSelector": "" if shard is None else shard.selector,
-        }
-        self._selectors = {name: text for name, text in selectors.items() if text}
+        self._selection = Selection(resource, namespace or "", label_selector, field_selector, shard)
         self._metadata_only = metadata_only
-        self._max_object_bytes = max_object_bytes
         self._on_unauthorized = on_unauthorized
         self._logged_refresh_error = ""
         self._decoder = ItemDecoder(resource, max_object_bytes, managed_fields)
-        self._shard = shard
         self._kinds = KindFilter(resource)
-        selection = Selection(resource, namespace or "", label_selector, field_selector, shard)
-        self._selection = selection if namespace or self._selectors else None
+        self._last_listed = 0  # a hash of the last object of the previous page
 
     @property
     def resource(self) -> Resource:
@@ -138,18 +118,11 @@ class ApiListerWatcher:
     @property
     def shard(self) -> Shard | None:
         """The part of all objects that is listed and watched; None for all."""
-        return self._shard
+        return self._selection.shard
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
         """True when an object with that namespace, labels and uid is listed, None when only the server can tell."""
-        if self._path not in {self._resource.path(), self._resource.path(namespace or None)}:
-            return False
-        if not compile_label_selector(self._selectors.get("labelSelector", ""))(labels):
-            return False
-        if self.shard is not None and not self.shard.may_have(uid):
-            return False
-        known = {"labelSelector", "shardSelector"} if uid else {"labelSelector"}
-        return None if self._selectors.keys() - known else True
+        return self._selection.selects(namespace, labels, uid)
 
     async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
         """One page. O(bytes), in slices of a few milliseconds.
@@ -172,7 +145,7 @@ class ApiListerWatcher:
             raise
 
     async def _list(self, options: ListOptions, on_item: OnItem[KubeObject]) -> Page[KubeObject]:
-        query = dict(self._selectors)
+        query = dict(self._selection.query)
         if options.limit is not None:
             query["limit"] = str(options.limit)
         if options.continue_token:
@@ -180,7 +153,7 @@ class ApiListerWatcher:
         elif options.resource_version is not None:
             query["resourceVersion"] = options.resource_version
         headers = {"Accept": _METADATA_ONLY.format("PartialObjectMetadataList") if self._metadata_only else _JSON}
-        if self._selection is not None:
+        if self._selection.restricts:
             on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
         async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
@@ -188,6 +161,9 @@ class ApiListerWatcher:
             reader = ListReader(body.read, self._decoder, on_item)
             page = await reader.read()
         self._kinds.on_list(reader.kind, reader.last_item)
+        if reader.last_item and hash(reader.last_item) != self._last_listed:
+            self._last_listed = hash(reader.last_item)
+            activity.listener()()
         return page
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[KubeObject]]]:
@@ -201,7 +177,7 @@ class ApiListerWatcher:
     @asynccontextmanager
     async def _watch(self, options: WatchOptions) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
         query = {
-            **self._selectors,
+            **self._selection.query,
             "watch": "true",
             "allowWatchBookmarks": "true",
             "resourceVersion": options.resource_version,
@@ -214,107 +190,13 @@ class ApiListerWatcher:
         headers = {"Accept": accept, "Accept-Encoding": "identity"}
         async with self._get("watch", query, first_byte=options.request_timeout, headers=headers) as response:
             with transport.deadline(response, options.timeout + timeouts.WATCH_GRACE, f"watch {self._resource}"):
-                async with aclosing(self._events(response, options.on_activity)) as events:
+                reader = WatchReader(response, self._decoder, self._selection, self._kinds)
+                async with aclosing(reader.events(activity.listener())) as events:
                     try:
                         yield events
                     except ApiError as error:
                         _clear_frames(error)
                         raise
-
-    async def _events(self, response: Any, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
-        lines = transport.Lines(response, self._max_object_bytes, f"watch {self._resource}")
-        decode_fast, shard, time_slice = self._decoder.decode_fast, self._shard, TimeSlice()
-        batching, kinds, selection = transport.Batching(response), self._kinds, self._selection
-        while await lines.more():
-            before, handed_on = lines.delivered, False
-            for data, start, end in lines:
-                if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
-                    continue
-                raw = raw_json.split_event_fast(data, start, end)
-                if raw is not None and not raw.startswith(kinds.opening) and not kinds.accepts(raw):
-                    continue
-                event: Event[KubeObject] | None = None if raw is None else decode_fast(raw)
-                if event is None:
-                    event = await self._unusual(data[start:end], lines, response)
-                if event is None:
-                    continue
-                if selection is None or (event := selection.filter_event(event)) is not None:
-                    handed_on = True
-                    yield event
-            if lines.delivered > before:  # empty lines may be a proxy's own
-                on_activity()
-            batching.note(lines.delivered)
-            if not handed_on and time_slice.expired():  # else the caller has time slices of its own
-                await time_slice.yield_to_loop()
-        rest = lines.fragment
-        if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):
-            raise self._refusal(response, rest)
-
-    async def _unusual(self, line: bytes, lines: transport.Lines, response: Any) -> Event[KubeObject] | None:
-        """Any event; None for one to be ignored."""
-        what = f"watch {self._resource}"
-        try:
-            kind, raw = await decoder.call_aside(raw_json.split_event, line)
-        except raw_json.WireError as error:
-            # Not an event: most often the pretty-printed Status of a server or a proxy, spread over many lines.
-            body = await lines.rest(line)
-            if raw_json.read_status(body) is not None or (lines.delivered == 1 and not _like_json(body)):
-                raise self._refusal(response, body) from None
-            raise StreamBrokenError(f"{what}: {error}", reason="UnreadableEvent") from None
-        return await decoder.call_aside(partial(self._event, kind), bytes(raw))
-
-    def _refusal(self, response: Any, body: bytes) -> ApiError:
-        what, sensitive = f"watch {self._resource}", self._resource.sensitive
-        return transport.status_error(what, response.status, body, response.headers, sensitive=sensitive)
-
-    def _event(self, kind: str, raw: bytes) -> Event[KubeObject] | None:
-        match kind:
-            case "ADDED" | "MODIFIED" | "DELETED" if not self._kinds.accepts(raw):
-                return None
-            case "ADDED" | "MODIFIED":
-                found = self._decoder.decode(raw)
-                if found is not None:
-                    return found
-                version = metadata.read_head_tolerant(raw).resource_version
-                if not version:
-                    raise StreamBrokenError(
-                        f"watch {self._resource}: {kind} of an object with neither key nor version",
-                        reason="UnreadableEvent",
-                    )
-                _log.error("%s: unidentifiable event at version %s: it has no usable key", self._resource, version)
-                return Bookmark(version, unidentifiable=1)
-            case "DELETED":
-                return self._deleted(raw)
-            case "BOOKMARK":
-                return self._bookmark(raw)
-            case "ERROR":
-                status = raw_json.read_status(raw, expected=True)
-                if status is None:
-                    raise ApiError(f"watch {self._resource}: an ERROR event without a Status", status=500)
-                raise transport.from_status(f"watch {self._resource}", status, sensitive=self._resource.sensitive)
-            case _:
-                _log.warning("%s: ignoring a watch event of the unknown type %.40r", self._resource, kind)
-                return None
-
-    def _deleted(self, raw: bytes) -> Deleted[KubeObject]:
-        head = metadata.read_head(raw)
-        readable = head is not None and raw_json.text_problem(raw) is None
-        head = head or metadata.read_head_tolerant(raw)
-        if not has_usable_key(head):
-            raise StreamBrokenError(
-                f"watch {self._resource}: DELETED of an object without a key", reason="UnreadableEvent"
-            )
-        if not self._decoder.managed_fields:
-            raw = metadata.without_managed_fields(raw, head)
-        last = KubeObject(raw, head.name, head.namespace, head.uid, head.resource_version) if readable else None
-        return Deleted(make_key(head.namespace, head.name), head.uid, head.resource_version, last)
-
-    def _bookmark(self, raw: bytes) -> Bookmark | None:
-        version = metadata.read_head_tolerant(raw).resource_version
-        if not version:
-            _log.warning("%s: ignoring a bookmark without a resource version", self._resource)
-            return None
-        return Bookmark(version, metadata.read_metadata(raw).annotations.get(_MARK) == "true")
 
     @asynccontextmanager
     async def _get(
@@ -376,7 +258,3 @@ def _clear_frames(error: BaseException) -> None:
     while seen is not None:
         traceback.clear_frames(seen.__traceback__)
         seen = seen.__context__
-
-
-def _like_json(body: bytes) -> bool:
-    return body.lstrip()[:1] == b"{"

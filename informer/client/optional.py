@@ -16,7 +16,7 @@ from informer.client.single_request import request
 from informer.codec import raw_json
 from informer.errors import ApiError
 from informer.health import NOT_INSTALLED
-from informer.listerwatcher import Bookmark, Event, ListOptions, Page, WatchOptions
+from informer.listerwatcher import Bookmark, Event, ListOptions, OnItem, Page, WatchOptions
 from informer.objects import KubeObject
 from informer.problems import excerpt
 from informer.resource import Resource
@@ -37,20 +37,18 @@ class OptionalListerWatcher:
     def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
         self.resource = source.resource
         self.shard = source.shard
+        self.metadata_only = source.metadata_only
+        self.selects = source.selects
         self._source = source
         self._api = api
         self._installed: bool | None = None
 
-    def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
+    async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
         """As in `ApiListerWatcher`."""
-        return self._source.selects(namespace, labels, uid)
-
-    async def list(self, options: ListOptions, /) -> Page[KubeObject]:
-        """Return one page."""
         if options.resource_version == NOT_INSTALLED:
             options = evolve(options, resource_version="")
         try:
-            page = await self._source.list(options)
+            page = await self._source.list(options, on_item=on_item)
         except ApiError as error:
             if options.continue_token:  # an empty last page would publish half a list
                 raise

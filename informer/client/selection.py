@@ -10,6 +10,7 @@ import logging
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Any
 
 import msgspec
 
@@ -18,7 +19,7 @@ from informer.codec.raw_json import DECODE_ERRORS
 from informer.listerwatcher import Bookmark, Deleted, Event, Item, OnItem, Withheld
 from informer.objects import KubeObject
 from informer.resource import Resource
-from informer.selectors import compile_field_selector, compile_label_selector, field_terms
+from informer.selectors import compile_field_selector, compile_label_selector, field_terms, require_selector
 
 _log = logging.getLogger("informer.api")
 
@@ -28,18 +29,41 @@ _OPENING = re.compile(rb'\{(?:"apiVersion":"[^"\\]*",)?"kind":"[^"\\]*"|\{"apiVe
 
 
 class Selection:
-    """The objects that a source asks for: by namespace, labels, name and shard."""
+    """The objects that a source asks for: by namespace, labels, name and shard.
+
+    Attributes:
+        query: the selectors, as parameters of a request.
+        restricts: False when all objects are asked for, so that none needs a look.
+    """
 
     def __init__(self, resource: Resource, namespace: str, labels: str, fields: str, shard: Shard | None) -> None:
         self._resource = resource
         self._namespace = namespace
-        self._shard = shard
+        self.shard = shard
+        selectors = {
+            "labelSelector": require_selector("label_selector", labels),
+            "fieldSelector": require_selector("field_selector", fields),
+            "shardSelector": "" if shard is None else shard.selector,
+        }
+        self.query = {name: text for name, text in selectors.items() if text}
+        self.restricts = bool(namespace or self.query)
+        self._label_words = re.findall(r"[\w./-]+", labels)
         self._labels = self._fields = None
         self._warned = False
         with suppress(ValueError):  # the server refuses such a selector, or understands more than we do
             self._labels = compile_label_selector(labels) if labels else None
             terms = ",".join(filter(_KEY_TERM.match, field_terms(fields)))
             self._fields = compile_field_selector(terms) if terms else None
+
+    def selects(self, namespace: str, labels: Mapping[str, str], uid: str) -> bool | None:
+        """As in `ApiListerWatcher`."""
+        if self._namespace not in {"", namespace}:
+            return False
+        if not compile_label_selector(self.query.get("labelSelector", ""))(labels):
+            return False
+        if self.shard is not None and not self.shard.may_have(uid):
+            return False
+        return None if "fieldSelector" in self.query or (self.shard is not None and not uid) else True
 
     def filter_item(self, on_item: OnItem[KubeObject], item: Item[KubeObject] | Withheld) -> None:
         """Hand on an item of a list if it was asked for."""
@@ -50,15 +74,27 @@ class Selection:
         """Return the event that a server should have sent in its place; None for none."""
         if isinstance(event, Bookmark):
             return event
-        if self._shard is not None and not self._shard.has(event.uid):
+        if self.shard is not None and not self.shard.has(event.uid):
             return None  # no fault: most servers do not know shards
         if not self._has_key(event.key):
             self._warn(event.key)
             return None
-        if self._labels is None or (labels := _known_labels(event)) is None or self._labels(labels):
+        if self._labels is None or isinstance(event, Deleted):
+            return event
+        labels = event.labels if isinstance(event, Item) else event.entry.metadata.labels
+        if self._labels(labels) or not self._has_readable_labels(event, labels):
             return event
         self._warn(event.key)
         return Deleted(event.key, event.uid, event.resource_version, None)  # it may have matched until now
+
+    def _has_readable_labels(self, item: Item[KubeObject] | Withheld, labels: Mapping[str, str]) -> bool:
+        """False when `labels` may lack one that the selector names: those that are damaged or no text are not in it."""
+        raw = item.object.raw if isinstance(item, Item) else item.entry.content.raw
+        try:
+            written = _read_labels(raw or b"").metadata.labels or {}
+        except DECODE_ERRORS:
+            return bool(labels)
+        return (written.keys() - labels.keys()).isdisjoint(self._label_words)
 
     def _has_key(self, key: str) -> bool:
         namespace, _, name = key.rpartition("/")
@@ -73,17 +109,19 @@ class Selection:
             _log.warning(text, self._resource, key)
 
 
-def _known_labels(event: Item[KubeObject] | Withheld | Deleted[KubeObject]) -> Mapping[str, str] | None:
-    if isinstance(event, Item):
-        return event.labels
-    # If a damaged object seems to have none, they may be the damaged part.
-    return (event.entry.metadata.labels or None) if isinstance(event, Withheld) else None
+class _Labels(msgspec.Struct):
+    labels: dict[str, Any] | None = None
+
+
+class _Labelled(msgspec.Struct):
+    metadata: _Labels
 
 
 class _Typed(msgspec.Struct, gc=False):
     kind: str = ""
 
 
+_read_labels = msgspec.json.Decoder(_Labelled).decode
 _read_type = msgspec.json.Decoder(_Typed).decode
 
 

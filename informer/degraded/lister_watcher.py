@@ -26,9 +26,9 @@ from informer.listerwatcher import (
     Page,
     WatchOptions,
     Withheld,
-    list_each,
 )
 from informer.objects import KubeObject, content_digest
+from informer.paging import list_each
 from informer.resource import Resource
 
 T_co = TypeVar("T_co", covariant=True)

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
+from typing import Any, cast
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from informer import timeouts
 from informer.checks.field_checks import Check
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.errors import AnswerTooLargeError, ApiError
-from informer.listerwatcher import ListerWatcher, ListOptions, list_each
+from informer.listerwatcher import Item, ListerWatcher, ListOptions, Withheld
 from informer.objects import KubeObject
+from informer.paging import Pager
 from informer.quarantined import QuarantinedObject
-
-# In pages; once more when a continue token is refused; then without pages, since compaction may be faster than the pages
-# are, or the server's cache may stand still behind the token.
-_LIMITS = (500, 500, None)
 
 
 @frozen
@@ -54,48 +53,46 @@ async def scan(
 
     Raises:
         TypeError: the source is degraded already, or a coroutine function.
+        ValueError: `request_timeout` is less than a second.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
     """
+    if not 1.0 <= request_timeout < math.inf:
+        raise ValueError(f"request_timeout is {request_timeout!r}; it must be at least 1 s")
     checks = tuple(checks)
-    for limit in _LIMITS:
-        quarantine = _Silent()
-        checking = _degraded(source, checks, decode, quarantine)
+
+    async def attempt(limit: int | None) -> ScanReport:
+        checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks, quarantine=_Silent())
+        return await _report(checking, ListOptions(limit=limit, request_timeout=request_timeout))
+
+    for _ in range(2):
         try:
-            checked, unidentifiable = await _count(checking, limit, request_timeout)
+            return await attempt(500)
         except ApiError as error:
-            if not (error.expired or error.version_too_large) or limit is None:
+            if not (error.expired or error.version_too_large or error.reason == "RepeatedPages"):
                 raise
-        else:
-            return ScanReport(checked, tuple(quarantine.values()), unidentifiable)
-    raise AssertionError("the last limit either returns or raises")
+    # Compaction may be faster than the pages are, or the server's cache may stand still behind the token.
+    return await attempt(None)
 
 
-def _degraded(
-    source: ListerWatcher[KubeObject],
-    checks: Iterable[Check],
-    decode: Callable[[KubeObject], object] | None,
-    quarantine: Quarantine,
-) -> ListerWatcher[object]:
-    if decode is None:
-        return DegradedListerWatcher(source, checks=checks, quarantine=quarantine)
-    return DegradedListerWatcher(source, decode=decode, checks=checks, quarantine=quarantine)
+async def _report(source: DegradedListerWatcher[object], options: ListOptions) -> ScanReport:
+    pager = Pager(source, str(source.resource))
+    checked = unidentifiable = 0
 
+    def count(item: Item[object] | Withheld) -> None:
+        nonlocal checked
+        checked += 1
+        pager.first_key = pager.first_key or item.key
 
-async def _count(source: ListerWatcher[object], limit: int | None, request_timeout: float) -> tuple[int, int]:
-    checked, unidentifiable, token = 0, 0, ""
-    keys: list[str] = []
     while True:
-        options = ListOptions(limit=limit, continue_token=token, request_timeout=request_timeout)
-        keys.clear()
+        before = checked
         try:
-            page = await list_each(source, options, lambda item: keys.append(item.key))
+            page = await pager.fetch(options, count)
         except AnswerTooLargeError:  # some kinds have a megabyte per object
-            if limit is None or limit == 1:
+            if options.limit is None or options.limit == 1:
                 raise
-            limit = max(1, limit // 4)
+            checked, options = before, evolve(options, limit=max(1, options.limit // 4))
             continue
-        checked += len(keys)
         unidentifiable += page.unidentifiable
-        token = page.continue_token
-        if not token:
-            return checked, unidentifiable
+        if not page.continue_token:
+            return ScanReport(checked, tuple(source.quarantine.values()), unidentifiable)
+        options = evolve(options, continue_token=page.continue_token)

@@ -139,3 +139,27 @@ async def test_status_without_a_kind(line: bytes) -> None:
         informer = factory.informer(WIDGETS)
         await asyncio.sleep(0.5)
         assert (len(server.lists()), informer.health.last_error) == (2, None)
+
+
+@pytest.mark.parametrize("spec", ["good", "?"])
+@pytest.mark.parametrize(
+    ("labels", "stays"),
+    [({"app": None}, True), ({"app": 1, "b": "c"}, True), ("app", True), ({"b": "c", "ap": 1}, False)],
+)
+async def test_labels_that_are_no_text(labels: object, spec: str, *, stays: bool) -> None:
+    """When the very label that is selected cannot be read, it should trust the server and report no deletion."""
+    changed = widget(spec=spec)
+    changed["metadata"]["labels"] = labels
+    events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
+    async with following([widget()], events, label_selector="app") as informer:
+        assert len(informer.lister) + len(informer.lister.withheld()) == stays
+
+
+@pytest.mark.parametrize("spec", ["good", "?"])
+async def test_object_that_loses_all_labels(spec: str) -> None:
+    """When an object has no label left, it should leave, even if it is damaged elsewhere."""
+    changed = widget(spec=spec)
+    del changed["metadata"]["labels"]
+    events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
+    async with following([widget()], events, label_selector="app") as informer:
+        assert (len(informer.lister), informer.lister.complete) == (0, True)

@@ -559,7 +559,7 @@ async def test_long_pages_let_others_have_a_turn(monkeypatch):
 
     clock = [0.0]
     monkeypatch.setattr(
-        "informer.listerwatcher.TimeSlice",
+        "informer.paging.TimeSlice",
         functools.partial(__import__("informer._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
     )
     task = asyncio.create_task(other())

@@ -86,3 +86,18 @@ async def test_scan_of_many_pages():
         fake.create(f"w{n}", {"drainTimeout": "1" if n % 100 == 0 else "1m"})
     report = await scan(fake, checks=CHECKS)
     assert (report.checked, len(report.bad), fake.count("list")) == (1100, 11, 3)
+
+
+async def test_pages_without_end():
+    """When a server repeats a page, it should ask for one whole answer in the end, and fail if that is repeated too."""
+    page = Page([widget("a")], "1", "t1")
+    assert (await scan(Scripted(*[page] * 4, [widget("a"), widget("b")]))).checked == 2
+    with pytest.raises(ApiError, match="repeats itself"):
+        await scan(Scripted(*[page] * 6))
+
+
+@pytest.mark.parametrize("seconds", [0, float("nan")])
+async def test_impossible_timeout(seconds):
+    """When no request could have that timeout, it should be refused."""
+    with pytest.raises(ValueError, match="request_timeout"):
+        await scan(Scripted([]), request_timeout=seconds)

@@ -1,0 +1,130 @@
+"""Turns the lines of a WATCH into events."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncGenerator, Callable
+from functools import partial
+from typing import Any
+
+from informer._aio import TimeSlice
+from informer.client import decoder, transport
+from informer.client.decoder import ItemDecoder, has_usable_key
+from informer.client.selection import KindFilter, Selection
+from informer.codec import metadata, raw_json
+from informer.errors import ApiError, StreamBrokenError
+from informer.listerwatcher import Bookmark, Deleted, Event
+from informer.objects import KubeObject, make_key
+
+_log = logging.getLogger("informer.api")
+
+_MARK = "k8s.io/initial-events-end"
+
+
+class WatchReader:
+    """Reads one open watch."""
+
+    def __init__(self, response: Any, item_decoder: ItemDecoder, selection: Selection, kinds: KindFilter) -> None:
+        self._response = response
+        self._decoder = item_decoder
+        self._selection = selection
+        self._kinds = kinds
+        self._resource = item_decoder.resource
+        self._what = f"watch {self._resource}"
+        self._lines = transport.Lines(response, item_decoder.max_object_bytes, self._what)
+
+    async def events(self, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
+        """Yield the events that were asked for, and call `on_activity` after any have arrived."""
+        lines, kinds, decode_fast = self._lines, self._kinds, self._decoder.decode_fast
+        selection = self._selection if self._selection.restricts else None
+        shard, batching, time_slice = self._selection.shard, transport.Batching(self._response), TimeSlice()
+        while await lines.more():
+            before, handed_on = lines.delivered, False
+            for data, start, end in lines:
+                if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
+                    continue
+                raw = raw_json.split_event_fast(data, start, end)
+                if raw is not None and not raw.startswith(kinds.opening) and not kinds.accepts(raw):
+                    continue
+                event: Event[KubeObject] | None = None if raw is None else decode_fast(raw)
+                if event is None:
+                    event = await self._unusual(data[start:end])
+                if event is None:
+                    continue
+                if selection is None or (event := selection.filter_event(event)) is not None:
+                    handed_on = True
+                    yield event
+            if lines.delivered > before:  # empty lines may be a proxy's own
+                on_activity()
+            batching.note(lines.delivered)
+            if not handed_on and time_slice.expired():  # else the caller has time slices of its own
+                await time_slice.yield_to_loop()
+        rest = lines.fragment
+        if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):
+            raise self._refusal(rest)
+
+    async def _unusual(self, line: bytes) -> Event[KubeObject] | None:
+        """Any event; None for one to be ignored."""
+        try:
+            kind, raw = await decoder.call_aside(raw_json.split_event, line)
+        except raw_json.WireError as error:
+            # Not an event: most often the pretty-printed Status of a server or a proxy, spread over many lines.
+            body = await self._lines.rest(line)
+            if raw_json.read_status(body) is not None or (self._lines.delivered == 1 and not _like_json(body)):
+                raise self._refusal(body) from None
+            raise StreamBrokenError(f"{self._what}: {error}", reason="UnreadableEvent") from None
+        return await decoder.call_aside(partial(self._event, kind), bytes(raw))
+
+    def _refusal(self, body: bytes) -> ApiError:
+        response, sensitive = self._response, self._resource.sensitive
+        return transport.status_error(self._what, response.status, body, response.headers, sensitive=sensitive)
+
+    def _event(self, kind: str, raw: bytes) -> Event[KubeObject] | None:
+        match kind:
+            case "ADDED" | "MODIFIED" | "DELETED" if not self._kinds.accepts(raw):
+                return None
+            case "ADDED" | "MODIFIED":
+                found = self._decoder.decode(raw)
+                if found is not None:
+                    return found
+                version = metadata.read_head_tolerant(raw).resource_version
+                if not version:
+                    raise StreamBrokenError(
+                        f"{self._what}: {kind} of an object with neither key nor version", reason="UnreadableEvent"
+                    )
+                _log.error("%s: unidentifiable event at version %s: it has no usable key", self._resource, version)
+                return Bookmark(version, unidentifiable=1)
+            case "DELETED":
+                return self._deleted(raw)
+            case "BOOKMARK":
+                return self._bookmark(raw)
+            case "ERROR":
+                status = raw_json.read_status(raw, expected=True)
+                if status is None:
+                    raise ApiError(f"{self._what}: an ERROR event without a Status", status=500)
+                raise transport.from_status(self._what, status, sensitive=self._resource.sensitive)
+            case _:
+                _log.warning("%s: ignoring a watch event of the unknown type %.40r", self._resource, kind)
+                return None
+
+    def _deleted(self, raw: bytes) -> Deleted[KubeObject]:
+        head = metadata.read_head(raw)
+        readable = head is not None and raw_json.text_problem(raw) is None
+        head = head or metadata.read_head_tolerant(raw)
+        if not has_usable_key(head):
+            raise StreamBrokenError(f"{self._what}: DELETED of an object without a key", reason="UnreadableEvent")
+        if not self._decoder.managed_fields:
+            raw = metadata.without_managed_fields(raw, head)
+        last = KubeObject(raw, head.name, head.namespace, head.uid, head.resource_version) if readable else None
+        return Deleted(make_key(head.namespace, head.name), head.uid, head.resource_version, last)
+
+    def _bookmark(self, raw: bytes) -> Bookmark | None:
+        version = metadata.read_head_tolerant(raw).resource_version
+        if not version:
+            _log.warning("%s: ignoring a bookmark without a resource version", self._resource)
+            return None
+        return Bookmark(version, metadata.read_metadata(raw).annotations.get(_MARK) == "true")
+
+
+def _like_json(body: bytes) -> bool:
+    return body.lstrip()[:1] == b"{"

@@ -1,0 +1,87 @@
+"""Sources that wrap the client: a program's own, and that of an optional kind."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from attrs import asdict, evolve
+
+from informer import ApiListerWatcher, InformerFactory, InformerOptions, ListOptions, Page, WatchOptions, scan
+from informer.testing import End, FakeApiServer, faults, match
+from tests.client.test_selection import event, widget
+from tests.support import WIDGETS
+
+
+class OnlyZ:
+    """Lists the object `z` alone, in pages of one, and passes on a copy of the options of a watch."""
+
+    def __init__(self, source: Any) -> None:
+        self.source, self.resource = source, source.resource
+
+    async def list(self, options: ListOptions) -> Page[Any]:
+        page = await self.source.list(evolve(options, limit=1))
+        return evolve(page, items=[item for item in page.items if item.key == "shop/z"])
+
+    def watch(self, options: WatchOptions) -> Any:
+        return self.source.watch(WatchOptions(**json.loads(json.dumps(asdict(options)))))
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([WIDGETS]) as server:
+        yield server
+
+
+async def test_pages_that_a_filter_empties(server: FakeApiServer) -> None:
+    """When a filter leaves nothing of a hundred pages, it should not take that for a server that repeats itself."""
+    for name in [*range(101), "z"]:
+        server.create(WIDGETS, {"metadata": {"name": f"{name}", "namespace": "shop"}})
+    async with server.api_client() as api, InformerFactory(api, wrap=OnlyZ) as factory:
+        informer = factory.informer(WIDGETS)
+        await informer.wait_for_sync(timeout=0.5)
+        assert ([*informer.lister], informer.health.last_error) == (["shop/z"], None)
+        assert (await scan(OnlyZ(ApiListerWatcher(api, WIDGETS)))).checked == 1
+
+
+async def test_repeated_pages_behind_a_filter(server: FakeApiServer) -> None:
+    """When the server repeats an object that is filtered out, under ever new tokens, it should still give up the list."""
+    for token in range(110):
+        body = {"metadata": {"resourceVersion": "5", "continue": f"t{token}"}, "items": [widget()]}
+        server.faults.add(match("list"), faults.Answer(200, body))
+    async with server.api_client() as api, InformerFactory(api, wrap=OnlyZ) as factory:
+        informer = factory.informer(WIDGETS)
+        await asyncio.sleep(0.5)
+        assert "repeats itself" in str(informer.health.last_error)
+
+
+async def test_options_are_plain_values(server: FakeApiServer) -> None:
+    """When a wrapper copies the options, it should work, and a stream of filtered events should still count as alive."""
+    server.faults.add(match("watch"), faults.Script(*[faults.Wait(5), event("ADDED", widget())] * 6, End.STALL))
+    options = InformerOptions(initial_list="auto")
+    async with server.api_client() as api, InformerFactory(api, wrap=OnlyZ, options=options) as factory:
+        factory.informer(WIDGETS, namespace="other")
+        await asyncio.sleep(30)
+        assert len(server.requests) == 1
+
+
+@pytest.mark.parametrize("optional", [False, True])
+@pytest.mark.parametrize("end", [End.RESET, End.STALL])
+async def test_half_a_list(server: FakeApiServer, end: End, *, optional: bool) -> None:
+    """When a list breaks off, it should have decoded the objects as they arrived, and tell no handler of them."""
+    server.create(WIDGETS, {"metadata": {"name": "z"}})
+    half = json.dumps({"items": [widget(f"w{number}") for number in range(20)]}, separators=(",", ":")).encode()[:-50]
+    server.faults.add(match("list"), faults.Script(half, faults.Wait(1), end))
+    decoded, added = list[str](), list[str]()
+
+    def decode(obj: Any) -> str:
+        decoded.append(obj.name)
+        return decoded[-1]
+
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        factory.informer(WIDGETS, decode=decode, optional=optional).add_handler(on_add=added.append)
+        await asyncio.sleep(130)
+    assert (decoded[0], added) == ("w0", ["z"])
