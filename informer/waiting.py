@@ -32,7 +32,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
             if scope.wanted_by:
                 raise
 
-    if len(scopes) == 1:  # as after each write of a controller: no task
+    if len(scopes) == 1:  # as nearly always: no task
         await one(scopes[0])
         return
     waits = [asyncio.create_task(one(scope)) for scope in scopes]

@@ -146,6 +146,7 @@ async def test_errors_do_not_keep_answers():
                         gc.collect()
                         tracemalloc.start()
             await asyncio.sleep(0.01)  # the last connection closes
+            client.last_response = None  # the client keeps it, with as much as happened to be unread
             gc.collect()
             grown = tracemalloc.get_traced_memory()[0]
             tracemalloc.stop()
