@@ -72,7 +72,7 @@ async def _fetch_token(server: str, refused: str) -> str:
     token = (await identity.fetch_credentials(user, context.cluster)).authorization
     if not token or token == refused:
         raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig has no newer one; log in again")
-    if identity.subject_of(token) != identity.subject_of(refused):
+    if identity.claim(token, "sub") != identity.claim(refused, "sub"):
         raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig is another user's; {_HOW_TO}")
     return token
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import codecs
 import json
 import os
 import subprocess
@@ -48,16 +49,15 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
     # A whole command line in `command` is a common mistake, and may hold a secret.
     program, space, _ = plugin.command.partition(" ")
     what = f"exec command {program}{' ...' if space else ''}"
-    terminal = os.isatty(0)
-    if plugin.interactive_mode == "Always" and not terminal:
-        raise user.error(f"{what} needs a terminal (interactiveMode: Always); run this in one, or use another user")
-    interactive = terminal and plugin.interactive_mode != "Never"
+    interactive = os.isatty(0) and plugin.interactive_mode != "Never"
+    if plugin.interactive_mode == "Always" and not interactive:  # it may still have a token in its cache
+        what += " (which needs a terminal: interactiveMode is Always)"
     spec = {"interactive": interactive} | ({"cluster": _describe(cluster)} if plugin.provide_cluster_info else {})
     request = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
     variables = {variable.name: variable.value or "" for variable in plugin.env or ()}
     variables["KUBERNETES_EXEC_INFO"] = json.dumps(request)
     command = user.resolve(plugin.command) if os.sep in plugin.command else plugin.command
-    seconds = SECONDS_AT_A_TERMINAL if terminal else SECONDS
+    seconds = SECONDS_AT_A_TERMINAL if os.isatty(0) or os.isatty(2) else SECONDS
     try:
         async with asyncio.timeout(seconds):
             code, output = await _run([command, *(arg or "" for arg in plugin.args or ())], variables, interactive)
@@ -73,22 +73,21 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
     if code and len(output) <= _MAX_OUTPUT_BYTES:
         raise user.error(f"{what} failed with exit code {code}; see its message on stderr, and log in again")
     try:
-        answer = msgspec.json.decode(output, type=_Answer)
+        answer = msgspec.json.decode(output.removeprefix(codecs.BOM_UTF8), type=_Answer)
     except (msgspec.DecodeError, ValueError, RecursionError):
         raise user.error(f"{what} printed no valid ExecCredential; run it by hand to see its output") from None
     status = answer.status
     if answer.api_version != plugin.api_version:
         raise user.error(f"{what} answers in another apiVersion than exec.apiVersion; update the plugin or the field")
-    if bool(status.client_certificate_data) != bool(status.client_key_data) or not (
-        status.token or status.client_key_data
-    ):
+    if not (status.token or (status.client_certificate_data and status.client_key_data)):
         raise user.error(f"{what} gave neither a token nor a certificate with its key; log in again")
     return status
 
 
 def _describe(cluster: Cluster) -> dict[str, Any]:
     authority = read_authority(cluster)
-    own = (one for one in cluster.extensions or () if one.get("name") == "client.authentication.k8s.io/exec")
+    extensions = (one for one in cluster.extensions or () if isinstance(one, dict))
+    own = (one for one in extensions if one.get("name") == "client.authentication.k8s.io/exec")
     fields = {
         "server": cluster.server,
         "tls-server-name": cluster.tls_server_name,

@@ -6,6 +6,7 @@ import asyncio
 import base64
 import json
 import math
+import time
 from typing import Any
 from urllib.parse import quote
 
@@ -53,7 +54,7 @@ async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
         authorization = _read_token(user)
     elif user.username:
         authorization = basic(user.username, user.password)
-    elif user.auth_provider:
+    elif user.auth_provider and user.auth_provider.get("name") in ("oidc", "gcp"):
         authorization = await _ask_provider(user, user.auth_provider)
     elif user.exec and not certificate:
         status = await exec_plugin.ask(user.exec, user, cluster)
@@ -64,6 +65,8 @@ async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
         until = status.expiration_timestamp
         expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
         return Credentials(authorization, certificate, key, expires)
+    elif user.auth_provider and not certificate:
+        raise user.error("auth-provider is neither oidc nor gcp; replace it with the provider's exec plugin")
     return Credentials(authorization, certificate, key)
 
 
@@ -88,12 +91,18 @@ def basic(name: str, password: str | None) -> str:
     return "Basic " + base64.b64encode(f"{name}:{password or ''}".encode(errors="replace")).decode()
 
 
-def subject_of(token: str) -> object:
-    """Return the subject of a JWT; None for any other token."""
+def claim(token: str, name: str) -> object:
+    """Return a claim of a JWT, unverified; None for any other token."""
     try:
-        return json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "==")).get("sub")
+        return json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "==")).get(name)
     except (LookupError, ValueError, AttributeError):
         return None
+
+
+def id_token(user: User) -> str:
+    """Return the token that an OIDC `auth-provider` has stored, if any."""
+    config = (user.auth_provider or {}).get("config")
+    return str(config.get("id-token", "")) if isinstance(config, dict) else ""
 
 
 def _read_token(user: User) -> str:
@@ -122,8 +131,11 @@ async def _ask_provider(user: User, provider: dict[str, Any]) -> str:
     """Leave an `auth-provider` to kubernetes-asyncio, which keeps the tokens that it renews in `provider`."""
     from kubernetes_asyncio import client, config  # noqa: PLC0415 - 0.3 s; the official client has no need of it
 
-    if provider.get("name") not in ("oidc", "gcp"):
-        raise user.error("auth-provider is neither oidc nor gcp; replace it with the provider's exec plugin")
+    # The loader cannot read a token with a - or a _ in its base64, which names outside of ASCII often cause.
+    if isinstance(expires := claim(id_token(user), "exp"), int | float):
+        if expires > time.time() + 120:  # this is called each minute
+            return _bearer(user, "id-token", id_token(user))
+        del provider["config"]["id-token"]
     settings = client.Configuration()
     content = {
         "clusters": [{"name": "-", "cluster": {"server": "unused"}}],

@@ -3,11 +3,13 @@
 kubernetes-asyncio's loader takes the current context of the last file, which may be another cluster's, and looks for a user's
 certificates beside the cluster's file.
 
+Only the entries that are used are checked, and a value whose meaning is plain is accepted where kubectl demands another type.
 No error quotes the value of a field other than a name or a path: it may be a secret.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 import stat
 from collections.abc import Sequence
@@ -18,13 +20,17 @@ from typing import Any, Literal, TypeVar
 import msgspec
 from attrs import frozen
 from msgspec import field
+from msgspec.structs import replace
 
 from informer.client.config_error import ConfigError, config_error
 from informer.codec import kube_yaml
 
+_log = logging.getLogger("informer.api")
+
+_NAME_KEYS = ("name", "cluster", "user", "namespace", "current-context")
+_TEXT_KEYS = (*_NAME_KEYS, "token", "username", "password", "args", "value")
+"""These are text even without quotes: `namespace: 2024`, or an AWS account that begins with a zero."""
 _MAX_FILE_BYTES = 16 << 20
-_MAX_PATH_SHOWN = 220
-"""A longer path is probably a key or a token in the wrong field."""
 # A pipe can be read only once. A second connection would find it empty and, in a pod, go to another cluster.
 _pipes: dict[tuple[str, int], bytes] = {}
 
@@ -60,8 +66,7 @@ class Entry(Fields):
         try:
             return _read(self.resolve(path))
         except (OSError, ValueError) as error:
-            shown = self.resolve(path) if _is_like_path(path) else "(its value does not look like a path)"
-            raise self.error(f"cannot read {name} {shown}: {_reason(error)}; check the file", _kind(error)) from None
+            raise self.error(_cannot_read(name, _show(path, self.resolve(path)), error), _kind(error)) from None
 
 
 class Cluster(Entry):
@@ -74,7 +79,7 @@ class Cluster(Entry):
     tls_server_name: str | None = None
     proxy_url: str | None = None
     disable_compression: bool | None = None
-    extensions: list[dict[str, Any]] | None = None
+    extensions: list[Any] | dict[str, Any] | None = None
 
 
 class _Variable(Fields):
@@ -119,21 +124,16 @@ class _ContextEntry(Entry):
     namespace: str | None = None
 
 
-class _Named(Fields):
-    """An item of a file's lists. Its content is checked only when it is used."""
-
-    name: str | None = None
-    cluster: dict[str, Any] | None = None
-    user: dict[str, Any] | None = None
-    context: dict[str, Any] | None = None
-
-
 class _File(Fields):
-    kind: str | None = None
     current_context: str | None = None
-    clusters: list[_Named | None] | None = None
-    users: list[_Named | None] | None = None
-    contexts: list[_Named | None] | None = None
+    clusters: Sequence[Any] = ()
+    users: Sequence[Any] = ()
+    contexts: Sequence[Any] = ()
+
+    def entries(self, kind: _Kind) -> list[tuple[str, Any]]:
+        """Return the name and the unchecked content of each cluster, user or context."""
+        items = [item for item in getattr(self, f"{kind}s") if isinstance(item, dict)]
+        return [(name, item.get(kind, {})) for item in items if isinstance(name := item.get("name", ""), str)]
 
 
 _Kind = Literal["cluster", "user", "context"]
@@ -163,16 +163,23 @@ class Kubeconfig:
     """Several files as one. The first file that defines a name counts; missing files are skipped.
 
     Raises:
-        ConfigError: A file cannot be read, or is not a kubeconfig.
+        ConfigError: A file cannot be read; or it is not a kubeconfig, and no other has a current context.
     """
 
     def __init__(self, paths: Sequence[str]) -> None:
-        self.files = {str(Path(path).absolute()): file for path in paths if (file := _load(path)) is not None}
+        loaded = {str(Path(path).absolute()): _load(path) for path in paths}
+        self.files = {path: file for path, file in loaded.items() if isinstance(file, _File)}
         self.current = next((file.current_context for file in self.files.values() if file.current_context), None)
+        for path, reason in loaded.items():
+            if isinstance(reason, str):
+                error = config_error(f"{path} is not a kubeconfig: {reason}; fix or replace it")
+                if not self.current:  # this file may be meant to have it, and a pod would go to its own cluster
+                    raise error
+                _log.warning("%s", error)
 
     def names(self, kind: _Kind) -> list[str]:
         """Return the names of all clusters, users or contexts."""
-        return sorted({item.name for file in self.files.values() for item in _items(file, kind) if item.name})
+        return sorted({name for file in self.files.values() for name, _ in file.entries(kind) if name})
 
     def context(self, name: str | None) -> Context:
         """Return a context with its cluster and its user."""
@@ -191,16 +198,12 @@ class Kubeconfig:
 
     def _find(self, kind: _Kind, name: str | None, form: type[_E]) -> _E | None:
         for path, file in self.files.items():
-            where = {"title": f"{kind} {name}", "file": path}
-            found = [
-                _convert((getattr(item, kind) or {}) | where, form, f"{kind} {name} in {path}")
-                for item in _items(file, kind)
-                if (item.name or "") == (name or "")
-            ]
-            if any(other != found[0] for other in found[1:]):
-                raise found[0].error("it is defined twice; remove or rename one")
+            where = f"{kind} {name} in {path}"
+            found = [content for one, content in file.entries(kind) if one == (name or "")]
+            if any(other != found[0] for other in found):
+                raise config_error(f"{where}: it is defined twice; remove or rename one")
             if found:
-                return found[0]
+                return replace(_convert(found[0], form, where), title=f"{kind} {name}", file=path)
         return None
 
     def _choices(self, kind: _Kind) -> str:
@@ -240,48 +243,54 @@ def _service_account() -> Context:
     if not os.path.exists(token):  # noqa: PTH110 - Path's raises for a folder that may not be entered
         fix = "set automountServiceAccountToken: true, or KUBECONFIG"
         raise config_error(f"this pod has no kubeconfig with a current-context, and no token at {token}; {fix}")
-    namespace = os.environ.get("POD_NAMESPACE")
+    namespace = ""
     with suppress(OSError, ValueError):
-        namespace = namespace or token.with_name("namespace").read_text(encoding="utf-8").strip()
+        namespace = token.with_name("namespace").read_text(encoding="utf-8").strip()
     where = ("the service account", str(token.parent))
     server = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
     cluster = Cluster(*where, server=server, certificate_authority=str(incluster_config.SERVICE_CERT_FILENAME))
     return Context(None, namespace or "default", cluster, User(*where, token_file=str(token)))
 
 
-def _items(file: _File, kind: _Kind) -> list[_Named]:
-    return [item for item in getattr(file, f"{kind}s") or () if item is not None]
-
-
-def _load(path: str) -> _File | None:
+def _load(path: str) -> _File | str | None:
+    """Return a file, or the reason why it is not a kubeconfig; None if it is missing."""
     try:
         text = _read(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
+    except IsADirectoryError as error:  # Docker makes one when it is told to mount a missing file
+        return error.strerror
     except (OSError, ValueError) as error:
-        message = f"cannot read the kubeconfig {_show(path)}: {_reason(error)}; check the file"
-        raise config_error(message, _kind(error)) from None
+        raise config_error(_cannot_read("the kubeconfig", _show(path), error), _kind(error)) from None
     try:
-        content = kube_yaml.load(text)
-    except ValueError as error:
+        content = _normalize(kube_yaml.load(text, _TEXT_KEYS) or {})
+    except (ValueError, RecursionError) as error:
         raise config_error(f"{path} is not YAML: {error}; fix or replace it", ValueError) from None
-    if not isinstance(content, dict | None):
-        raise config_error(f"{path} is not a kubeconfig: it holds no mapping; fix or replace it")
-    file = _convert(content or {}, _File, path)
-    if file.kind and file.kind != "Config":
-        raise config_error(f"{path} is not a kubeconfig: its kind is not Config; fix or replace it")
-    return file
+    if not isinstance(content, dict):
+        return "it holds no mapping"
+    file = _convert(content, _File, path)
+    return "its kind is not Config" if file == _File() and content.get("kind", "Config") != "Config" else file
 
 
-def _convert(content: dict[str, Any], form: type[_F], where: str) -> _F:
+def _normalize(value: Any, key: str = "") -> Any:
+    """Drop the empty fields, and make text of JSON's numbers. Fields that are only passed on stay as they are."""
+    if isinstance(value, list):
+        return [_normalize(item, key) for item in value]
+    if isinstance(value, dict) and key not in ("extensions", "auth-provider", "as-user-extra"):
+        return {name: _normalize(item, name) for name, item in value.items() if item not in (None, "", [], {})}
+    return str(value) if key in _TEXT_KEYS and type(value) is int else value
+
+
+def _convert(content: Any, form: type[_F], where: str) -> _F:
     try:
-        return msgspec.convert(content, form)
+        return msgspec.convert(content, form, strict=False)  # takes "true" in quotes
     except (msgspec.ValidationError, ValueError) as error:
         # Such as "Expected `str | null`, got `int` - at `$.token`": types and fields, never a value.
         problem, _, place = str(error).replace("`", "").replace(" | null", "").partition(" - at $.")
         needs_quotes = problem in {f"Expected str, got {kind}" for kind in ("int", "float", "bool")}
         fix = "put the value in quotes" if needs_quotes else "correct the field"
-        raise config_error(f"{where}: {place}: {problem[0].lower()}{problem[1:]}; {fix}", TypeError) from None
+        where = f"{where}: {place}" if place else where
+        raise config_error(f"{where}: {problem[0].lower()}{problem[1:]}; {fix}", TypeError) from None
 
 
 def _read(path: str) -> bytes:
@@ -298,16 +307,15 @@ def _read(path: str) -> bytes:
     return content
 
 
-def _is_like_path(text: str) -> bool:
-    return len(text) <= _MAX_PATH_SHOWN and text.isprintable() and not text.startswith(("{", "eyJ", "LS0t"))
+def _show(path: str, resolved: str = "") -> str:
+    """Return a path for a message, unless it is probably a key or a token in the wrong field."""
+    if len(path) > 220 or not path.isprintable() or path.startswith(("{", "eyJ", "LS0t", "sha256~")):
+        return "(a value that does not look like a path)"
+    return resolved or path
 
 
-def _show(path: str) -> str:
-    return path if _is_like_path(path) else "(a value that does not look like a path)"
-
-
-def _reason(error: Exception) -> str:
-    return getattr(error, "strerror", None) or str(error)
+def _cannot_read(what: str, path: str, error: Exception) -> str:
+    return f"cannot read {what} {path}: {getattr(error, 'strerror', None) or error}; check the file"
 
 
 def _kind(error: Exception) -> type[Exception]:

@@ -7,6 +7,7 @@ import copy
 import logging
 import math
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from informer.client import route
 from informer.client.config_error import ConfigError
-from informer.client.identity import Credentials, fetch_credentials, impersonation_headers, subject_of
+from informer.client.identity import Credentials, claim, fetch_credentials, id_token, impersonation_headers
 from informer.client.kubeconfig import Context, Kubeconfig, User
 from informer.client.tls import Pem, Tls, read_authority
 
@@ -60,7 +61,7 @@ class Login:
         await self._fetch(needed=False)
         cluster, own = self._context.cluster, self._configuration
         plain = self.server.with_user(None).with_query(None).with_fragment(None)
-        own.host = str(cluster.server if plain == self.server else plain).rstrip("/")
+        own.host = str(cluster.server if plain == self.server else plain).strip().rstrip("/")
         own.proxy = str(self.proxy) if self.proxy else None
         own.trust_env = False
         own.verify_ssl = not cluster.insecure_skip_tls_verify
@@ -68,15 +69,8 @@ class Login:
         own.disable_strict_ssl_verification = True
         # For copies, such as those of `Configuration.set_default`.
         own.refresh_api_key_hook = lambda other: None if other is own else self._publish(other)
-
-        if self.server.scheme == "http" and self.credentials.authorization and not route.is_loopback(self.server):
-            _log.warning(
-                "%s", cluster.error("server begins with http:, so credentials are sent unencrypted; use https:")
-            )
-        if cluster.insecure_skip_tls_verify and self.tls and self.tls.pems[0]:
-            _log.warning("%s", cluster.error("insecure-skip-tls-verify overrides certificate-authority; remove one"))
-        if name := self._context.missing_user:
-            _log.warning("%s", self._user.error(f"there is no user {name}, so no credentials are sent; add the user"))
+        for warning in self._warnings():
+            _log.warning("%s", warning)
 
     async def renew_if_due(self) -> int:
         """Renew credentials that have expired, and read the files again if it is time. Returns the argument for `renew_refused`."""
@@ -99,6 +93,17 @@ class Login:
             self.tls.close()
         if self._renewal and self._renewal.cancel():
             await asyncio.wait([self._renewal])
+
+    def _warnings(self) -> Iterator[ConfigError]:
+        cluster, user = self._context.cluster, self._context.user
+        if self.server.scheme == "http" and self.credentials.authorization and not route.is_loopback(self.server):
+            yield cluster.error("server begins with http:, so credentials are sent unencrypted; use https:")
+        if cluster.insecure_skip_tls_verify and self.tls and self.tls.pems[0]:
+            yield cluster.error("insecure-skip-tls-verify overrides certificate-authority; remove one")
+        if name := self._context.missing_user:
+            yield user.error(f"there is no user {name}, so no credentials are sent; add the user")
+        if user.exec and self.credentials.expires is None:
+            yield user.error("exec is not run, since the user has other credentials; remove those, or exec")
 
     def _has_expired(self) -> bool:
         return self.credentials.expires is not None and time.time() >= self.credentials.expires
@@ -169,4 +174,4 @@ class Login:
 def _who(user: User) -> tuple[User, object]:
     """Return the parts of a user that stay the same from one login to the next."""
     secrets = ("token", "password", "client_certificate_data", "client_key_data", "auth_provider")
-    return replace(user, **dict.fromkeys(secrets)), subject_of(user.token or "")
+    return replace(user, **dict.fromkeys(secrets)), claim(user.token or id_token(user), "sub")

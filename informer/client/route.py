@@ -55,6 +55,7 @@ def is_loopback(server: URL) -> bool:
 
 
 def _parse(text: str) -> URL | None:
+    text = text.strip()
     with suppress(ValueError, IndexError):
         url = URL(text)
         if url.scheme and url.host and url.port != 0 and text.isprintable() and " " not in text:

@@ -6,14 +6,18 @@ import base64
 import binascii
 import os
 import ssl
+import sys
 import tempfile
 import weakref
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 from attrs import field, frozen
 
 from informer.client.kubeconfig import Cluster, Entry
+from informer.client.route import find_server
 
 
 @frozen
@@ -36,7 +40,7 @@ def read_pem(entry: Entry, name: str, path: str | None, data: str | None) -> Pem
     """Return the content of the field `name`-data, or else of the file in the field `name`."""
     if data:
         try:
-            return Pem(entry, f"{name}-data", base64.b64decode("".join(data.split()), validate=True))
+            return Pem(entry, f"{name}-data", base64.b64decode(data))
         except ValueError:
             raise entry.error(f"{name}-data is not base64; copy the whole value again", binascii.Error) from None
     if not path:
@@ -53,11 +57,12 @@ def read_authority(cluster: Cluster) -> Pem | None:
 class _Context(ssl.SSLContext):
     """Applies `tls-server-name`, for which aiohttp before 3.9 has no argument."""
 
-    server_name: str | None = None
+    names: Mapping[str | None, str] = {}
+    """By host, since an https proxy is verified with the same context, and by its own name."""
 
     def wrap_bio(self, *args: Any, **named: Any) -> ssl.SSLObject:
-        if self.server_name:
-            named["server_hostname"] = self.server_name
+        host = named.get("server_hostname")
+        named["server_hostname"] = self.names.get(host, host)
         return super().wrap_bio(*args, **named)
 
 
@@ -73,8 +78,8 @@ class Tls:
 
     def __init__(self, cluster: Cluster, authority: Pem | None, certificate: Pem | None, key: Pem | None) -> None:
         self.pems = (authority, certificate, key)
-        self._temporary: list[Path] = []
-        self.close = weakref.finalize(self, _delete, self._temporary)
+        self._temporary = ExitStack()
+        self.close = weakref.finalize(self, self._temporary.close)
         # Not `create_default_context`: since Python 3.13 it demands key identifiers, which EKS clusters from before 2020 lack.
         self.context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Go, the authority need not be a root
@@ -89,9 +94,9 @@ class Tls:
 
     def _verify_server(self, cluster: Cluster, authority: Pem | None) -> None:
         if cluster.tls_server_name:
-            self.context.server_name = cluster.tls_server_name
+            self.context.names = {find_server(cluster).raw_host: cluster.tls_server_name}
             try:
-                self.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO())
+                self.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname=cluster.tls_server_name)
             except (ValueError, TypeError, OSError):
                 raise cluster.error("tls-server-name is not a host name; correct the field") from None
         if cluster.insecure_skip_tls_verify:
@@ -120,16 +125,26 @@ class Tls:
 
     def _write(self, pem: Pem) -> str:
         try:
-            descriptor, path = tempfile.mkstemp(prefix="informer-", suffix=".pem")
-            self._temporary.append(Path(path))
-            with os.fdopen(descriptor, "wb") as file:
-                file.write(pem.content)
+            descriptor, path = self._new_file(secret=b"PRIVATE KEY" in pem.content)
+            os.write(descriptor, pem.content)
         except OSError as error:
             problem = f"{pem.name} needs a temporary file: {error.strerror}; set TMPDIR to a writable folder"
             raise pem.entry.error(problem, type(error)) from None
-        return path
+        return str(path)
 
+    def _new_file(self, *, secret: bool) -> tuple[int, Path]:
+        """Open a private file. A secret one is in memory where possible, so that a killed process leaves no key behind.
 
-def _delete(paths: list[Path]) -> None:
-    for path in paths:
-        path.unlink(missing_ok=True)
+        Certificates get a unique name: descriptors are reused, and an outdated `Configuration` must not find another user's pair.
+        """
+        if sys.platform == "linux" and secret:
+            with suppress(OSError, AttributeError):  # no /proc, or a Python without memfd_create
+                descriptor = os.memfd_create("informer-key")
+                self._temporary.callback(os.close, descriptor)
+                path = Path("/proc/self/fd").resolve() / str(descriptor)
+                path.chmod(0o600)
+                return descriptor, path
+        descriptor, name = tempfile.mkstemp(prefix="informer-", suffix=".pem")
+        self._temporary.callback(Path(name).unlink, missing_ok=True)
+        self._temporary.callback(os.close, descriptor)
+        return descriptor, Path(name)

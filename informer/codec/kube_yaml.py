@@ -12,7 +12,7 @@ import codecs
 import json
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -39,8 +39,10 @@ _TYPES: Final[dict[str, set[type]]] = {
 }
 
 
-def load_all(data: bytes | str) -> list[Any]:
+def load_all(data: bytes | str, text_keys: Container[str] = ()) -> list[Any]:
     """Return the documents of a YAML or JSON file as JSON values, without the empty ones.
+
+    A YAML word under one of `text_keys`, or in a list there, stays as it is written unless it is null.
 
     Raises:
         ValueError: it cannot be read. The message names the line and does not quote it, since it may hold a secret.
@@ -54,7 +56,7 @@ def load_all(data: bytes | str) -> list[Any]:
     events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
     try:
         # Each builder takes the events of its document out of the stream.
-        documents = [_Builder(events).value(event) for event in events if isinstance(event, yaml.NodeEvent)]
+        documents = [_Builder(events, text_keys).value(event) for event in events if isinstance(event, yaml.NodeEvent)]
     except yaml.MarkedYAMLError as error:
         raise _error(error.problem_mark, error.problem) from None
     except yaml.YAMLError:
@@ -62,9 +64,9 @@ def load_all(data: bytes | str) -> list[Any]:
     return [document for document in documents if document is not None]
 
 
-def load(data: bytes | str) -> Any:
+def load(data: bytes | str, text_keys: Container[str] = ()) -> Any:
     """Return the first document, or None for an empty file; raises ValueError as `load_all` does."""
-    return next(iter(load_all(data)), None)
+    return next(iter(load_all(data, text_keys)), None)
 
 
 def dump(*documents: Any) -> str:
@@ -99,11 +101,12 @@ class _Builder:
     """Builds one document from the parser's events."""
 
     _events: Iterator[Any]
+    _text_keys: Container[str]
     _anchors: dict[str, tuple[Any, int]] = Factory(dict)
     _size: int = 0
     _aliased: int = 0
 
-    def value(self, event: Any, depth: int = 0) -> Any:
+    def value(self, event: Any, depth: int = 0, *, as_text: bool = False) -> Any:
         """Return the value that starts with this event."""
         if depth > MAX_DEPTH:
             raise _error(event.start_mark, f"nested more than {MAX_DEPTH} levels deep")
@@ -114,13 +117,17 @@ class _Builder:
             case "AliasEvent":
                 return self._alias(event)
             case "SequenceStartEvent":
-                value = [self.value(item, depth + 1) for item in self._until_end()]
+                value = [self.value(item, depth + 1, as_text=as_text) for item in self._until_end()]
             case "MappingStartEvent":
                 value = {}
                 for key in self._until_end():
-                    value |= _members(key, self.value(key, depth + 1), self.value(next(self._events), depth + 1))
+                    name = self.value(key, depth + 1)
+                    member = self.value(next(self._events), depth + 1, as_text=str(name) in self._text_keys)
+                    value |= _members(key, name, member)
             case _:
                 value = _scalar(event)
+                if as_text and isinstance(value, int | float):
+                    value = event.value
         if event.anchor:
             self._anchors[event.anchor] = value, self._size - before
         return value

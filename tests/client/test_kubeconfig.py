@@ -14,7 +14,7 @@ from kubernetes_asyncio.config import ConfigException, incluster_config
 
 import informer.testing
 from informer import InformerError, connect
-from tests.kubeconfigs import NOWHERE, V1, failure, isolate, write
+from tests.kubeconfigs import NOWHERE, V1, data, failure, isolate, write
 
 AUTHORITY = Path(informer.testing.__file__).with_name("authority.pem")
 
@@ -77,7 +77,7 @@ async def test_in_a_pod(pod: Path, monkeypatch: pytest.MonkeyPatch, content: str
     monkeypatch.setenv("KUBECONFIG", str(pod / "config"))
     assert await chosen() == (None, "https://[::1]:1", "Bearer of-the-pod", "mine")
     monkeypatch.setenv("POD_NAMESPACE", "other")
-    assert (await chosen())[3] == "other"
+    assert (await chosen())[3] == "mine"  # where the Lease is, too
     await failure(pod / "config")
     await failure("")
     await failure(context="a")
@@ -98,6 +98,35 @@ async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         os.close(reading)
 
 
+@pytest.mark.parametrize("word", ["2024", "012345678901", "12e3", "1.10", "y"])
+async def test_written_by_hand(tmp_path: Path, word: str) -> None:
+    """When kubectl would refuse a type but the meaning is plain, it should connect, and take each word as it is written."""
+    authority = data(AUTHORITY)
+    (tmp_path / "config").write_text(f"""
+        kind: config
+        current-context: {word}
+        contexts: [junk, {{name: unused, context: 1}}, {{name: {word}, context: {{cluster: 1, user: no, namespace: {word}}}}}]
+        users: [{{name: no, user: {{token: {word}, as-groups: {{}}}}}}]
+        clusters:
+        - name: 1
+          cluster: {{server: "{NOWHERE}\\n", insecure-skip-tls-verify: "false", certificate-authority-data: {authority}%}}
+    """)
+    assert await chosen(tmp_path / "config") == (word, NOWHERE, f"Bearer {word}", word)
+    async with connect(tmp_path / "config") as api:
+        assert api.configuration.verify_ssl
+
+
+async def test_other_files(pod: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+    """When KUBECONFIG names all that is in a folder, it should skip what is no kubeconfig, but never fall back to the pod for it."""
+    (pod / "manifest").write_text("kind: Pod")
+    monkeypatch.chdir(pod)
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join([".", "token", "manifest", "config"]))
+    assert "is not a kubeconfig" in str(await failure())
+    write(pod / "config", me={"token": 1234})
+    assert await chosen() == ("me", NOWHERE, "Bearer 1234", "default")
+    assert caplog.text.count("is not a kubeconfig") == 3
+
+
 BROKEN_FILES = [
     ("", "has no current-context; add a context"),
     ("s3cret", "it holds no mapping"),
@@ -107,8 +136,9 @@ BROKEN_FILES = [
     ("a: *s3cret", "is not YAML"),
     ("a: s3cret\n\0", "is not YAML"),
     ("a: !!bool s3cret", "is not YAML"),
+    ("{contexts: [{name: a, context: s3cret}], current-context: a}", "config: expected object, got str"),
     ("contexts: s3cret", "contexts: expected array, got str"),
-    ("current-context: 2024", "current-context: expected str, got int; put the value in quotes"),
+    ('{"current-context": true}', "current-context: expected str, got bool; put the value in quotes"),
     ("{contexts: [{name: a}], current-context: a}", "cluster is not set"),
     ("{contexts: [{name: a, context: {cluster: x}}], current-context: a}", "there is no cluster x"),
     ("{contexts: [{name: a, context: {cluster: x}}, {name: a}], current-context: a}", "defined twice"),
@@ -129,7 +159,7 @@ BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
     ("cluster", {"server": None}, "server is not set", ConfigException),
     ("cluster", {"server": "localhost:1"}, "server is not an http or https address", ConfigException),
     ("cluster", {"server": "https://me:s3cret@localhost:port"}, "server is not", ConfigException),
-    ("cluster", {"insecure-skip-tls-verify": "false"}, "insecure-skip-tls-verify: expected bool", TypeError),
+    ("cluster", {"insecure-skip-tls-verify": "maybe"}, "insecure-skip-tls-verify: expected bool", TypeError),
     ("cluster", {"certificate-authority": "missing"}, "cannot read certificate-authority /", ConfigException),
     ("cluster", {"certificate-authority-data": "s3cret"}, "certificate-authority-data is not base64", ValueError),
     ("cluster", {"certificate-authority-data": "s3cretAA"}, "holds no PEM certificate", ssl.SSLError),
@@ -187,7 +217,10 @@ async def test_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Non
     await chosen(write(path, {"server": NOWHERE, "insecure-skip-tls-verify": True, "certificate-authority": AUTHORITY}))
     path.write_text(write(path).read_text().replace('"user": "me"', '"user": "you"'))
     await chosen(path)
-    for message, expected in zip(caplog.messages, ("unencrypted", "overrides", "no user you"), strict=True):
+    await chosen(write(path, me={"token": "s3cret", "exec": {"apiVersion": V1, "command": "./x"}}))
+    for message, expected in zip(
+        caplog.messages, ("unencrypted", "overrides", "no user you", "exec is not run"), strict=True
+    ):
         assert expected in message
     assert "s3cret" not in caplog.text
 

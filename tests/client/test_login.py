@@ -175,15 +175,37 @@ async def test_a_token_of_the_caller(server: Server, path: Path) -> None:
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of kubernetes-asyncio's loader
 async def test_oidc(server: Server, path: Path) -> None:
     """When an OIDC token has expired, it should be renewed once, and a later 401 should not bring back the used refresh token."""
-    fresh = jwt(exp=4e9)
+    fresh = jwt(exp=4e9, name="???")  # has a _ in base64
     server.issued = [{"id_token": "again", "refresh_token": "3"}, {"id_token": fresh, "refresh_token": "2"}]
-    config = {"id-token": jwt(exp=1e9), "refresh-token": "1", "client-id": "a", "client-secret": "b"}
+    config = {"id-token": jwt(exp=1e9, name="???"), "refresh-token": "1", "client-id": "a", "client-secret": "b"}
     provider = {"name": "oidc", "config": config | {"idp-issuer-url": f"{server.url}/issuer"}}
     async with connect(write(path, server.url, me={"auth-provider": provider})) as api:
         await asyncio.sleep(61)
         server.refused = {fresh}
         await status(api)
     assert server.tokens == [fresh]
+
+
+async def test_a_new_oidc_login(server: Server, path: Path) -> None:
+    """When another person has logged in under the same entry by a 401, it should not take that person's token."""
+    tokens = [jwt(sub=name, exp=4e9 + n) for n, name in enumerate(("me", "admin", "me"))]
+    first, *later = ({"auth-provider": {"name": "oidc", "config": {"id-token": token}}} for token in tokens)
+    server.refused = {tokens[0]}
+    async with connect(write(path, server.url, me=first)) as api:
+        for user, expected in zip(later, (401, 200), strict=True):
+            write(path, server.url, me=user)
+            assert await status(api) == expected
+
+
+@pytest.mark.real_time
+async def test_leftovers(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin gives a token, it should be used despite a retired provider, no terminal, a BOM and a certificate without a key."""
+    monkeypatch.setattr(os, "isatty", lambda _: False)
+    plugin.user["exec"] |= {"interactiveMode": "Always", "env": {}}
+    plugin.answers(token="1", clientCertificateData="x")
+    plugin.runs(r"printf '\357\273\277'; cat answer")
+    async with connect(write(path, me=plugin.user | {"auth-provider": {"name": "azure"}})) as api:
+        assert api.configuration.api_key["BearerToken"] == "Bearer 1"
 
 
 @pytest.mark.real_time
@@ -271,7 +293,7 @@ async def test_a_plugin_fails(path: Path, plugin: Plugin, capfd: pytest.CaptureF
 
 @pytest.mark.real_time
 async def test_terminal(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a plugin wants a person, it should get the terminal; without one it should neither be run nor be waited for long."""
+    """When a plugin wants a person, it should get the terminal; without one it should be told so, and not be waited for long."""
     plugin.user["exec"]["interactiveMode"] = "Always"
     plugin.runs('read typed; sed "s/\\"1\\"/\\"$typed\\"/" answer')
     keyboard, terminal = os.openpty()
@@ -287,7 +309,7 @@ async def test_terminal(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPa
             os.close(descriptor)
     monkeypatch.setattr(os, "isatty", lambda _: False)
     assert "needs a terminal" in str(await failure(path))
-    assert [call["spec"] for call in plugin.calls] == [{"interactive": True}]
+    assert [call["spec"] for call in plugin.calls] == [{"interactive": True}, {"interactive": False}]
     monkeypatch.setattr(exec_plugin, "SECONDS", 0.05)
     plugin.user["exec"]["interactiveMode"] = "IfAvailable"
     plugin.runs("exec sleep 600")
@@ -326,10 +348,13 @@ async def test_new_certificates(server: Server, path: Path, authority: Authority
     assert front.peers == ["old", "old", "old", "new", "new"]
 
 
+@pytest.mark.parametrize("in_memory", sorted({False, hasattr(os, "memfd_create")}))
 async def test_no_key_is_left(
-    server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch, in_memory: bool
 ) -> None:
-    """When a key is in the kubeconfig itself, it should be in a private file only while it is in use."""
+    """When a key is in the kubeconfig itself, it should stay in memory, or else be in a private file only while it is in use."""
+    if not in_memory:
+        monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.setattr(tempfile, "tempdir", str(path.parent))
     first, second = (
         {"client-certificate-data": data(one.cert), "client-key-data": data(one.key)}
@@ -341,9 +366,13 @@ async def test_no_key_is_left(
         async with connect(write(path, cluster, me=first)) as api:
             write(path, cluster, me=second)
             await status(api)
-            assert [file.stat().st_mode & 0o777 for file in path.parent.glob("*.pem")] == [0o600] * 2
+            files = list(path.parent.glob("*.pem"))
+            assert [file.stat().st_mode & 0o777 for file in files] == [0o600] * (1 if in_memory else 2)
+            assert any("PRIVATE KEY" in file.read_text() for file in files) != in_memory
+            async with ApiClient(api.configuration) as other:
+                await status(other)
     await failure(write(path, me=first | {"client-key-data": second["client-key-data"]}))
-    assert (front.peers, list(path.parent.glob("*.pem"))) == (["a", "b"], [])
+    assert (front.peers, list(path.parent.glob("*.pem"))) == (["a", "b", "b"], [])
 
 
 @pytest.mark.parametrize(
@@ -378,7 +407,7 @@ async def test_server_certificates(
 
 
 @asynccontextmanager
-async def proxy_to(port: int, heads: list[bytes]) -> AsyncIterator[str]:
+async def proxy_to(port: int, heads: list[bytes], tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
     """A proxy whose tunnels all lead to one port, for the user `me` with the password `p@ss`."""
 
     async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -392,9 +421,29 @@ async def proxy_to(port: int, heads: list[bytes]) -> AsyncIterator[str]:
             writer.write(b"HTTP/1.1 407 No\r\nContent-Length: 0\r\n\r\n")
         writer.close()
 
-    async with await asyncio.start_server(tunnel, "127.0.0.1", 0) as proxy:
+    async with await asyncio.start_server(tunnel, "127.0.0.1", 0, ssl=tls) as proxy:
         yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
         await asyncio.sleep(1)
+
+
+@pytest.mark.filterwarnings("ignore:An HTTPS request is being sent through an HTTPS proxy")  # of older aiohttp
+async def test_https_proxy(server: Server, path: Path, authority: Authority) -> None:
+    """When the proxy speaks TLS, it should be verified by its own name, and the server behind it by `tls-server-name`."""
+    issued = authority.issue("inner", names="DNS:inner.test")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert, issued.key)
+    async with (
+        tls_front(server.url, context) as front,
+        proxy_to(front.port, [], authority.server_context(demand=False)) as proxy,
+    ):
+        cluster = {
+            "server": f"https://localhost:{front.port}",
+            "certificate-authority": authority.root.cert,
+            "tls-server-name": "inner.test",
+            "proxy-url": f"https://me:p%40ss@{proxy}",
+        }
+        async with connect(write(path, cluster)) as api:
+            assert await status(api) == 200
 
 
 async def test_proxy_url(server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:

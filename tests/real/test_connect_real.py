@@ -207,14 +207,20 @@ class Generator:
             user |= {"as": "zoë", "as-uid": "7", "as-groups": ["a, b", "c"], "as-user-extra": {"x.test/é%": ["1", "2"]}}
         return user
 
-    def damage(self, rng: random.Random, content: Any) -> None:
+    def damage(self, rng: random.Random, content: Any) -> tuple[str, str]:
+        """Return a file with one odd value, and the same with that value in the type that kubectl demands."""
+
         def places(value: Any) -> Iterator[tuple[Any, Any]]:
             for key in value if isinstance(value, dict) else range(len(value)) if isinstance(value, list) else ():
                 yield value, key
                 yield from places(value[key])
 
         holder, key = rng.choice(list(places(content)))
-        holder[key] = rng.choice(self.ODD)
+        was, odd = holder[key], rng.choice(self.ODD)
+        holder[key] = odd
+        damaged = json.dumps(content)
+        holder[key] = "7" if odd == 7 and isinstance(was, str) and not str(key).endswith(("kind", "-data")) else None
+        return damaged, json.dumps(content)
 
 
 async def target_of_kubectl(flags: list[str], context: str | None) -> tuple[str, str, str] | None:
@@ -249,17 +255,19 @@ async def test_generated_kubeconfigs(core: Cluster, path: Path, monkeypatch: pyt
         flags = [f"--{flag}={value}" for flag, value in (("kubeconfig", named), ("context", context)) if value]
         for file, content in files.items():
             file.write_text(kube_yaml.dump(content).replace("'2024-01-01'", "2024-01-01"))
-        target = undamaged = await target_of_kubectl(flags, context)
+        meant = None
         if seed % 2:
             file = rng.choice(list(files))
-            generator.damage(rng, files[file])
-            file.write_text(json.dumps(files[file]))
-            target = await target_of_kubectl(flags, context)
+            damaged, well_typed = generator.damage(rng, files[file])
+            file.write_text(well_typed)
+            meant = await target_of_kubectl(flags, context)
+            file.write_text(damaged)
+        target = await target_of_kubectl(flags, context)
         review = await kubectl("auth", "whoami", *flags) if target and target[1] in generator.servers else None
         try:
             async with connect(named, context) as api:
-                # A wrong type in an entry that is not used stops kubectl, but not us.
-                assert (api.context, api.configuration.host, api.namespace) == (target or undamaged), seed
+                # Every wrong type stops kubectl; we go on where it is not used or its meaning is plain.
+                assert (api.context, api.configuration.host, api.namespace) == (target or meant), seed
                 assert not review or await whoami(api) == review["status"]["userInfo"], seed
                 outcomes["same user" if review else "same cluster"] += 1
         except ConfigError as error:
