@@ -6,6 +6,7 @@ import asyncio
 import os
 import re
 import shutil
+import subprocess
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -41,12 +42,16 @@ def test_blocks() -> None:
     assert rest == "\n\n".join(PROGRAM)
 
 
-@pytest.mark.usefixtures("_examples")
-def test_the_test_of_the_page() -> None:
-    """When somebody copies the test at the end, it should pass."""
-    namespace: dict[str, Any] = {}
-    exec(compile(TEST, "docs/tutorial.md", "exec"), namespace)
-    namespace["test_a_fixed_website_gets_its_config_map"]()
+def test_the_test_of_the_page(tmp_path: Path) -> None:
+    """When somebody copies the test at the end and runs the page's command, it should pass."""
+    (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
+    (tmp_path / "test_tutorial.py").write_text(TEST)
+    command = [sys.executable, *blocks("tutorial", "sh")[-1].partition("&& python")[2].split()]
+    environment = {"PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
+    done = subprocess.run(
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False, timeout=300
+    )
+    assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
 @pytest.fixture
