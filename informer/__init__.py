@@ -11,8 +11,8 @@ from informer.cache.handlers import Registration
 from informer.cache.lister import Index, Lister
 from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.checks.field_checks import Check, FieldCheck
-from informer.client.config_error import ConfigError
 from informer.client.connection import connect
+from informer.client.connection.errors import ConfigError
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.shard import Shard
 from informer.degraded.lister_watcher import DegradedListerWatcher

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 from informer.cli.errors import CommandError, one_line
 from informer.cli.parser import parse
-from informer.client.config_error import ConfigError
+from informer.client.connection.errors import ConfigError
 
 OK, BAD, CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 0, 1, 2, 141, 130
 

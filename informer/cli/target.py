@@ -23,7 +23,7 @@ from informer.errors import ApiError
 from informer.resource import Resource, require_namespace
 
 if TYPE_CHECKING:
-    from informer.client.connected_client import ConnectedClient
+    from informer.client.connection.client import ConnectedClient
 
 
 @frozen

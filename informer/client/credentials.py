@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from informer.client.api_client import connected_session
-from informer.client.config_error import ConfigError
+from informer.client.connection.errors import ConfigError
 
 if TYPE_CHECKING:
-    from informer.client.kubeconfig import Context
+    from informer.client.connection.kubeconfig import Context
 
 REFRESH_SECONDS = 60.0
 """Seconds that a function of the caller may take for a fresh token."""
@@ -63,7 +63,7 @@ async def refresh(api_client: Any, refused: str) -> None:
 
 
 async def _fetch_token(server: str, refused: str) -> str:
-    from informer.client import identity, kubeconfig  # noqa: PLC0415 - `import informer` stays quick
+    from informer.client.connection import identity, kubeconfig  # noqa: PLC0415 - `import informer` stays quick
 
     context = _find_context(server, refused)
     # Of several sources the one that the client's loader has taken, which is not kubectl's choice.
@@ -79,14 +79,14 @@ async def _fetch_token(server: str, refused: str) -> str:
 
 def _find_context(server: str, refused: str) -> Context:
     """Return a context with the only user of a server that the refused token can be from."""
-    from informer.client.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
+    from informer.client.connection.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
 
     kubeconfig = Kubeconfig([path for path in default_paths() if Path(path).is_file()])  # the loader has emptied a pipe
     by_user = {}
     for name in kubeconfig.names("context"):
         with suppress(ConfigError):
             context = kubeconfig.context(name)
-            if (context.cluster.server or "").rstrip("/") == server.rstrip("/"):
+            if context.cluster.server.rstrip("/") == server.rstrip("/"):
                 by_user[context.user.title] = context
     changing = [one for one in by_user.values() if one.user.exec or one.user.auth_provider or one.user.token_file]
     written = {f"Bearer {one.user.token}": one for one in by_user.values() if one.user.token}

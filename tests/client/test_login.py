@@ -23,8 +23,8 @@ from kubernetes_asyncio.client import ApiClient, ApiException, CoreV1Api
 from kubernetes_asyncio.watch import Watch
 
 from informer import ApiError, connect
-from informer.client import exec_plugin, login
 from informer.client.api_client import with_own_connections
+from informer.client.connection import exec_plugin, login
 from informer.client.single_request import request
 from tests.kubeconfigs import Plugin, data, failure, isolate, write
 from tests.security.tls import Authority, _pass_on, tls_front

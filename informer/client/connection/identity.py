@@ -12,11 +12,11 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
-from informer.client import exec_plugin
-from informer.client.config_error import ConfigError
-from informer.client.kubeconfig import Cluster, User
-from informer.client.route import find_server
-from informer.client.tls import Pem, read_pem
+from informer.client.connection import exec_plugin
+from informer.client.connection.errors import ConfigError
+from informer.client.connection.kubeconfig import Cluster, User
+from informer.client.connection.route import find_server
+from informer.client.connection.tls import Pem, read_pem
 
 
 @frozen
@@ -57,14 +57,7 @@ async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
     elif user.auth_provider and user.auth_provider.get("name") in ("oidc", "gcp"):
         authorization = await _ask_provider(user, user.auth_provider)
     elif user.exec and not certificate:
-        status = await exec_plugin.ask(user.exec, user, cluster)
-        if status.client_certificate_data and status.client_key_data:
-            certificate = Pem(user, "the exec plugin's clientCertificateData", status.client_certificate_data.encode())
-            key = Pem(user, "clientKeyData", status.client_key_data.encode())
-        authorization = _bearer(user, "the exec plugin's token", status.token) if status.token else ""
-        until = status.expiration_timestamp
-        expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
-        return Credentials(authorization, certificate, key, expires)
+        return _from_plugin(user, await exec_plugin.ask(user.exec, user, cluster))
     elif user.auth_provider and not certificate:
         raise user.error("auth-provider is neither oidc nor gcp; replace it with the provider's exec plugin")
     return Credentials(authorization, certificate, key)
@@ -74,12 +67,12 @@ def impersonation_headers(user: User) -> list[tuple[str, str]]:
     """Return the headers for `as`, `as-uid`, `as-groups` and `as-user-extra`."""
     found = [("as", "User", user.as_user)] if user.as_user else []
     found += [("as-uid", "Uid", user.as_uid)] if user.as_uid else []
-    found += [("as-groups", "Group", group) for group in user.as_groups or ()]
+    found += [("as-groups", "Group", group) for group in user.as_groups]
     for key, values in (user.as_user_extra or {}).items():
         header = f"Extra-{quote(key, safe='', errors='replace').lower()}"
         found += [("as-user-extra", header, value) for value in values or ()]
     for name, _, value in found:
-        if not (user.as_user or "").strip():
+        if not user.as_user.strip():
             raise user.error(f"{name} is set without a user to impersonate; name one in `as`")
         if not value.isprintable():
             raise user.error(f"{name} holds a line break or a control character; remove it")
@@ -103,6 +96,17 @@ def id_token(user: User) -> str:
     """Return the token that an OIDC `auth-provider` has stored, if any."""
     config = (user.auth_provider or {}).get("config")
     return str(config.get("id-token", "")) if isinstance(config, dict) else ""
+
+
+def _from_plugin(user: User, status: exec_plugin.Status) -> Credentials:
+    certificate = key = None
+    if status.client_certificate_data and status.client_key_data:
+        certificate = Pem(user, "the exec plugin's clientCertificateData", status.client_certificate_data.encode())
+        key = Pem(user, "clientKeyData", status.client_key_data.encode())
+    authorization = _bearer(user, "the exec plugin's token", status.token) if status.token else ""
+    until = status.expiration_timestamp
+    expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
+    return Credentials(authorization, certificate, key, expires)
 
 
 def _read_token(user: User) -> str:

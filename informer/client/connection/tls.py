@@ -16,8 +16,8 @@ from typing import Any
 
 from attrs import field, frozen
 
-from informer.client.kubeconfig import Cluster, Entry
-from informer.client.route import find_server
+from informer.client.connection.kubeconfig import Cluster, Entry
+from informer.client.connection.route import find_server
 
 
 @frozen

@@ -22,7 +22,7 @@ from attrs import frozen
 from msgspec import field
 from msgspec.structs import replace
 
-from informer.client.config_error import ConfigError, config_error
+from informer.client.connection.errors import ConfigError, config_error
 from informer.codec import kube_yaml
 
 _log = logging.getLogger("informer.api")
@@ -72,7 +72,7 @@ class Entry(Fields):
 class Cluster(Entry):
     """A server, and how to reach and recognise it."""
 
-    server: str | None = None
+    server: str = ""
     certificate_authority: str | None = None
     certificate_authority_data: str | None = None
     insecure_skip_tls_verify: bool | None = None
@@ -84,7 +84,7 @@ class Cluster(Entry):
 
 class _Variable(Fields):
     name: str
-    value: str | None = None
+    value: str = ""
 
 
 class Plugin(Fields, rename="camel"):
@@ -92,8 +92,8 @@ class Plugin(Fields, rename="camel"):
 
     command: str
     api_version: str
-    args: list[str | None] | None = None
-    env: list[_Variable] | None = None
+    args: Sequence[str | None] = ()
+    env: Sequence[_Variable] = ()
     install_hint: str | None = None
     provide_cluster_info: bool | None = None
     interactive_mode: str | None = None
@@ -112,16 +112,16 @@ class User(Entry):
     client_key_data: str | None = None
     exec: Plugin | None = None
     auth_provider: dict[str, Any] | None = None
-    as_user: str | None = field(default=None, name="as")
+    as_user: str = field(default="", name="as")
     as_uid: str | None = None
-    as_groups: list[str] | None = None
+    as_groups: Sequence[str] = ()
     as_user_extra: dict[str, list[str] | None] | None = None
 
 
 class _ContextEntry(Entry):
-    cluster: str | None = None
-    user: str | None = None
-    namespace: str | None = None
+    cluster: str = ""
+    user: str = ""
+    namespace: str = "default"
 
 
 class _File(Fields):
@@ -194,12 +194,12 @@ class Kubeconfig:
         user = self._find("user", entry.user, User)
         missing_user = entry.user if user is None else None
         user = user or User(entry.title, entry.file)
-        return Context(name, entry.namespace or "default", cluster, user, tuple(self.files), missing_user)
+        return Context(name, entry.namespace, cluster, user, tuple(self.files), missing_user)
 
-    def _find(self, kind: _Kind, name: str | None, form: type[_E]) -> _E | None:
+    def _find(self, kind: _Kind, name: str, form: type[_E]) -> _E | None:
         for path, file in self.files.items():
             where = f"{kind} {name} in {path}"
-            found = [content for one, content in file.entries(kind) if one == (name or "")]
+            found = [content for one, content in file.entries(kind) if one == name]
             if any(other != found[0] for other in found):
                 raise config_error(f"{where}: it is defined twice; remove or rename one")
             if found:

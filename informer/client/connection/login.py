@@ -13,11 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from informer.client import route
-from informer.client.config_error import ConfigError
-from informer.client.identity import Credentials, claim, fetch_credentials, id_token, impersonation_headers
-from informer.client.kubeconfig import Context, Kubeconfig, User
-from informer.client.tls import Pem, Tls, read_authority
+from informer.client.connection import route
+from informer.client.connection.errors import ConfigError
+from informer.client.connection.identity import Credentials, claim, fetch_credentials, id_token, impersonation_headers
+from informer.client.connection.kubeconfig import Context, Kubeconfig, User
+from informer.client.connection.tls import Pem, Tls, read_authority
 
 _log = logging.getLogger("informer.api")
 

@@ -8,9 +8,9 @@ from typing import Any
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
 
-from informer.client.identity import basic
-from informer.client.kubeconfig import Context
-from informer.client.login import Login
+from informer.client.connection.identity import basic
+from informer.client.connection.kubeconfig import Context
+from informer.client.connection.login import Login
 
 
 class ConnectedClient(ApiClient):

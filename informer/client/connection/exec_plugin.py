@@ -16,8 +16,8 @@ from typing import Any
 
 import msgspec
 
-from informer.client.kubeconfig import Cluster, Fields, Plugin, User
-from informer.client.tls import read_authority
+from informer.client.connection.kubeconfig import Cluster, Fields, Plugin, User
+from informer.client.connection.tls import read_authority
 
 SECONDS = 60.0
 """How long a plugin may take."""
@@ -54,13 +54,13 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
         what += " (which needs a terminal: interactiveMode is Always)"
     spec = {"interactive": interactive} | ({"cluster": _describe(cluster)} if plugin.provide_cluster_info else {})
     request = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
-    variables = {variable.name: variable.value or "" for variable in plugin.env or ()}
+    variables = {variable.name: variable.value for variable in plugin.env}
     variables["KUBERNETES_EXEC_INFO"] = json.dumps(request)
     command = user.resolve(plugin.command) if os.sep in plugin.command else plugin.command
     seconds = SECONDS_AT_A_TERMINAL if os.isatty(0) or os.isatty(2) else SECONDS
     try:
         async with asyncio.timeout(seconds):
-            code, output = await _run([command, *(arg or "" for arg in plugin.args or ())], variables, interactive)
+            code, output = await _run([command, *(arg or "" for arg in plugin.args)], variables, interactive)
     except TimeoutError:
         raise user.error(f"{what} gave no answer within {seconds:g} s; run it by hand to see why") from None
     except OSError as error:

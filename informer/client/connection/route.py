@@ -13,15 +13,15 @@ from contextlib import suppress
 
 from yarl import URL
 
-from informer.client.config_error import config_error
-from informer.client.kubeconfig import Cluster
+from informer.client.connection.errors import config_error
+from informer.client.connection.kubeconfig import Cluster
 
 _SCHEMES = ("http", "https")
 
 
 def find_server(cluster: Cluster) -> URL:
     """Return the address of the API server."""
-    server = _parse(cluster.server or "")
+    server = _parse(cluster.server)
     if server is None or server.scheme not in _SCHEMES:
         problem = "is not an http or https address" if cluster.server else "is not set"
         raise cluster.error(f"server {problem}; write it as https://host:port")

@@ -1,4 +1,8 @@
-"""`informer.connect`: the one place that decides how a cluster is reached."""
+"""`informer.connect`: the one place that decides how a cluster is reached.
+
+`kubeconfig` turns files into a context. Its cluster gives the `route` and `tls`; its user gives the `identity`, perhaps from an
+`exec_plugin`. `login` keeps these fresh, and `client` adds them to each request.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +11,10 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING
 
-from informer.client.config_error import ConfigError
+from informer.client.connection.errors import ConfigError
 
 if TYPE_CHECKING:
-    from informer.client.connected_client import ConnectedClient
+    from informer.client.connection.client import ConnectedClient
 
 
 @asynccontextmanager
@@ -37,8 +41,8 @@ async def connect(
         ConfigError: There is no configuration, or it cannot be used.
     """
     # 0.3 s and 72 MB, which `import informer` must not take.
-    from informer.client.connected_client import ConnectedClient  # noqa: PLC0415
-    from informer.client.kubeconfig import find_context  # noqa: PLC0415
+    from informer.client.connection.client import ConnectedClient  # noqa: PLC0415
+    from informer.client.connection.kubeconfig import find_context  # noqa: PLC0415
 
     path = None if kubeconfig is None else os.fspath(kubeconfig)
     async with AsyncExitStack() as stack:
