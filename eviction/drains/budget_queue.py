@@ -15,7 +15,7 @@ from attrs import define, field
 from eviction.budgets import Place
 
 _LATE_SECONDS: Final = 2.0
-"""A node whose step is overdue by so long is passed over until it comes back: its caller may have given the drain up."""
+"""A node is passed over while its step or an answer is overdue by so long: its drain was given up, or a webhook hangs."""
 
 
 @define
@@ -25,12 +25,12 @@ class Claim:
     Attributes:
         pods: How many of its pods wait for nothing but the budget.
         waiting: The node is to be woken when its turn comes.
-        evicting: Its requests are under way.
+        answers_due: While its requests are under way, the time by which they should be answered.
     """
 
     pods: int = 0
     waiting: bool = False
-    evicting: bool = False
+    answers_due: float | None = None
 
 
 @define
@@ -68,8 +68,8 @@ class BudgetQueue:
         for name, claim in reversed(self._claims[budget].items()):
             if name == node:
                 break
-            if claim.evicting:  # a later node has passed this one, and is using the headroom
-                return 0
+            if claim.answers_due is not None and not self._late(name, claim):
+                return 0  # a later node has passed this one, and is using the headroom
         return next((share for name, _, share in self._shares(budget) if name == node), 0)
 
     def changed(self, budget: Place) -> None:
@@ -84,18 +84,20 @@ class BudgetQueue:
         if timer := self._timers.pop(budget, None):
             timer.cancel()
         shares = list(self._shares(budget))
-        if shares and self._headroom(budget):  # in case that they do not come for it
+        if shares and self._headroom(budget) != 0:  # in case they are late
             self._timers[budget] = asyncio.get_running_loop().call_later(_LATE_SECONDS / 2, self.offer, budget)
         for node, claim, _ in shares:
-            if claim.waiting and not claim.evicting:
+            if claim.waiting and claim.answers_due is None:
                 claim.waiting = False
                 self._wake(node, budget)
 
+    def _late(self, node: str, claim: Claim) -> bool:
+        return (claim.answers_due or self._step_due(node)) + _LATE_SECONDS < asyncio.get_running_loop().time()
+
     def _shares(self, budget: Place) -> Iterator[tuple[str, Claim, float]]:
         headroom, ahead = self._headroom(budget), 0
-        overdue = asyncio.get_running_loop().time() - _LATE_SECONDS
         for node, claim in self._claims.get(budget, {}).items():
-            if not claim.evicting and self._step_due(node) < overdue:
+            if self._late(node, claim):
                 continue
             if not ahead:
                 # The first node also has its turn at a closed budget: `evict_node` probes it once per interval, for all.

@@ -14,7 +14,7 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final, TypedDict, TypeVar
 
 import msgspec
-from attrs import frozen
+from attrs import define, frozen
 
 from eviction.pods import PodRef
 from informer.client.lister_watcher import ApiListerWatcher
@@ -34,6 +34,8 @@ REQUEST_SECONDS: Final = 30.0
 REQUESTS_AT_ONCE: Final = 20
 MAX_REFUSALS: Final = 3
 """Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
+UNDONE: Final = "CordonUndone"
+"""The reason of an `ApiError` about a cordon that the server accepts, but that does not hold."""
 
 _CORDON_TAINT: Final = "node.kubernetes.io/unschedulable"
 _NODE_NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
@@ -200,7 +202,7 @@ async def read_node(api: Any, name: str) -> tuple[Node, float]:
 
 async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
     """Cordon or uncordon a node, and return as `read_node` does."""
-    return await _node_request(
+    node, server_time = await _node_request(
         api,
         "PATCH",
         name,
@@ -209,6 +211,9 @@ async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = F
         # A field manager of its own keeps the time of the cordon apart from the program's other writes.
         query={"fieldManager": "kube-informer-cordon"} | ({"dryRun": "All"} if dry_run else {}),
     )
+    if node.spec.unschedulable != cordoned:
+        raise ApiError(f"patch node {name}: an admission webhook or policy resets spec.unschedulable", reason=UNDONE)
+    return node, server_time
 
 
 async def _node_request(api: Any, method: str, name: str, **more: Any) -> tuple[Node, float]:
@@ -254,14 +259,40 @@ async def list_pods(api: Any, node: str) -> PodList:
             return PodList(pods, unreadable, page.resource_version)
 
 
-def is_refusal(error: ApiError) -> bool:
-    """Return whether the server refuses the request itself, so that waiting does not help."""
-    return 300 <= error.status < 500 and error.status not in (408, 409, 410, 429)
+def is_missing(node: str, error: ApiError) -> bool:
+    """Return whether the API server says that there is no such node. A proxy that has lost its route answers 404 too."""
+    return error.status == 404 and f'"{node}" not found' in str(error)
 
 
-def retry_delay(failures: int, error: ApiError) -> float:
-    """Return the seconds to wait after so many failed requests in a row."""
-    return max(2.0 ** min(failures - 1, 4), min(error.retry_after or 0.0, 300.0))
+@define
+class Failures:
+    """The failures of one request in a row.
+
+    Attributes:
+        last: The latest; None if there is none.
+        count: All of them.
+        refusals: Those at the end that say no to the request itself, unlike an outage.
+    """
+
+    last: ApiError | None = None
+    count: int = 0
+    refusals: int = 0
+
+    def add(self, error: ApiError) -> None:
+        """Count one more."""
+        refused = error.reason == UNDONE or (300 <= error.status < 500 and error.status not in (408, 409, 410, 429))
+        self.last, self.count, self.refusals = error, self.count + 1, self.refusals + 1 if refused else 0
+
+    @property
+    def needs_human(self) -> bool:
+        """True if waiting does not help."""
+        return self.refusals >= MAX_REFUSALS
+
+    @property
+    def retry_in(self) -> float:
+        """The seconds between the last failure and the next attempt."""
+        asked = self.last.retry_after if self.last else None
+        return max(2.0 ** min(self.count - 1, 4), min(asked or 0.0, 300.0))
 
 
 async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:

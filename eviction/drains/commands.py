@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import itertools
 import logging
 import math
 from collections.abc import Awaitable, Callable, Iterable
@@ -18,9 +17,9 @@ from eviction._seconds import at_least
 from eviction.deadline import Deadline
 from eviction.drains import cluster
 from eviction.drains.cluster import REQUESTS_AT_ONCE, run_all
-from eviction.drains.drainer import NO_SUCH_NODE, Drainer, node_names, timed_out
-from eviction.drains.node_state import NodeState, PodState, Rules
-from eviction.drains.progress import DrainError, DrainResult, NodeProgress
+from eviction.drains.drainer import Drainer, node_names
+from eviction.drains.node_state import NodeState, PodState, Rules, require_flags
+from eviction.drains.progress import NO_SUCH_NODE, DrainError, DrainResult, NodeProgress, timed_out
 from eviction.evict import CallsApi, evict
 from eviction.metrics import EvictionMetrics
 from eviction.requeue import Requeue
@@ -100,20 +99,22 @@ async def drain(
         "grace_period": grace_period,
     }
     rules = Rules.of(**options)
+    require_flags(dry_run=dry_run)
     if not (on_progress is None or callable(on_progress)):
         raise TypeError(f"on_progress is a function that takes a NodeProgress, not {on_progress!r}")
     clock = asyncio.get_running_loop().time
     seconds = None if timeout is None else at_least(0.0, timeout, "timeout") or None
     run = _Run(api, Deadline(seconds, clock(), clock), on_progress)
     if dry_run:
-        await run_all(run.rehearse(name, rules) for name in names)
+        await run_all(run.dry_run(name, rules) for name in names)
     else:
         woken = {name: asyncio.Event() for name in names}
         async with InformerFactory(api) as factory:
             drainer = Drainer(
                 factory, wake=lambda name: woken[name].set(), nodes=names, throttle=throttle, metrics=metrics, **options
             )
-            await run_all(run.drain_node(drainer, name, woken[name]) for name in await run.cordon_all(names))
+            await run_all(map(run.cordon, names))
+            await run_all(run.drain_node(drainer, name, woken[name]) for name in names if name in run.cordoned)
     result = DrainResult({name: run.latest[name] for name in names})
     if not (result.done or dry_run):
         raise DrainError(result)
@@ -128,6 +129,7 @@ class _Run:
     deadline: Deadline
     on_progress: Callable[[NodeProgress], object] | None
     latest: dict[str, NodeProgress] = field(factory=dict)
+    cordoned: set[str] = field(factory=set)
     _logged_at: dict[str, float] = field(factory=dict)
     _slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(REQUESTS_AT_ONCE))
 
@@ -148,43 +150,35 @@ class _Run:
         finally:
             drainer.forget(name)
 
-    async def cordon_all(self, names: list[str]) -> list[str]:
-        """Return the nodes that were cordoned. The others are reported as failed."""
-        cordoned: list[str] = []
-        clock = asyncio.get_running_loop().time
+    async def cordon(self, name: str) -> None:
+        """Add a node to `cordoned`, or report it as failed."""
+        failures, give_up_at, clock = cluster.Failures(), math.inf, asyncio.get_running_loop().time
+        while error := await self._attempt(self._cordon_once, name):
+            failures.add(error)
+            # An outage is waited for until the deadline, if there is one.
+            outage = self.deadline.remaining() is not None and not await self._server_answers()
+            give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
+            missing = cluster.is_missing(name, error)
+            failed = missing or failures.needs_human or clock() >= give_up_at
+            progress = NodeProgress(name, failed=failed, problem=NO_SUCH_NODE if missing else f"not cordoned: {error}")
+            await self._report(progress)
+            if failed:
+                return
+            await asyncio.sleep(self.deadline.clamp(Requeue.after(failures.retry_in)).delay or 0)
+            if self.deadline.expired:
+                await self._report(timed_out(progress))
+                return
+        self.cordoned.add(name)
 
-        async def ensure_cordoned(name: str) -> None:
-            node, _ = await cluster.read_node(self.api, name)
-            if not node.spec.unschedulable:
-                await cordon(self.api, name)
+    async def _cordon_once(self, name: str) -> None:
+        node, _ = await cluster.read_node(self.api, name)
+        if not node.spec.unschedulable:
+            await cordon(self.api, name)
 
-        async def server_answers() -> bool:
-            return bool(cordoned) and await self._attempt(ensure_cordoned, cordoned[0]) is None
+    async def _server_answers(self) -> bool:
+        return bool(self.cordoned) and await self._attempt(self._cordon_once, min(self.cordoned)) is None
 
-        async def one(name: str) -> None:
-            refusals, give_up_at = 0, math.inf
-            for attempt in itertools.count(1):
-                if (error := await self._attempt(ensure_cordoned, name)) is None:
-                    cordoned.append(name)
-                    return
-                refusals = refusals + 1 if cluster.is_refusal(error) else 0
-                # An outage is waited for until the deadline, if there is one.
-                outage = self.deadline.remaining() is not None and not await server_answers()
-                give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
-                failed = error.status == 404 or refusals == cluster.MAX_REFUSALS or clock() >= give_up_at
-                problem = NO_SUCH_NODE if error.status == 404 else f"not cordoned: {error}"
-                await self._report(NodeProgress(name, failed=failed, problem=problem))
-                if failed:
-                    return
-                await asyncio.sleep(self.deadline.clamp(Requeue.after(cluster.retry_delay(attempt, error))).delay or 0)
-                if self.deadline.expired:
-                    await self._report(timed_out(self.latest[name]))
-                    return
-
-        await run_all(map(one, names))
-        return sorted(cordoned, key=names.index)
-
-    async def rehearse(self, name: str, rules: Rules) -> None:
+    async def dry_run(self, name: str, rules: Rules) -> None:
         """Report what the server answers to a dry run of the cordon and of each eviction."""
         state = NodeState(name, rules)
 
@@ -209,7 +203,7 @@ class _Run:
             evolve(
                 progress,
                 failed=progress.failed or bool(state.unreadable) or error is not None,
-                problem="" if error is None else NO_SUCH_NODE if error.status == 404 else str(error),
+                problem="" if error is None else NO_SUCH_NODE if cluster.is_missing(name, error) else str(error),
                 blocked={key: why for key, why in reasons.items() if key not in allowed},
                 evicted=tuple(sorted(allowed)),
                 dry_run=True,

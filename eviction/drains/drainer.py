@@ -4,34 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from attrs import define, evolve, field
 
 from eviction.deadline import Deadline
 from eviction.drains import cluster
-from eviction.drains.cluster import MAX_REFUSALS, NODES, PODS, REQUESTS_AT_ONCE, Node, Pod, run_all
+from eviction.drains.cluster import NODES, PODS, REQUESTS_AT_ONCE, Node, Pod, run_all
 from eviction.drains.evictor import Evictor
 from eviction.drains.node_state import NodeState, Rules
-from eviction.drains.progress import NodeProgress
+from eviction.drains.progress import NodeProgress, timed_out
+from eviction.drains.reader import NodeReader
 from eviction.drains.watches import Watch, last_state
 from eviction.metrics import EvictionMetrics
 from eviction.requeue import Requeue, soonest
 from eviction.throttle import EvictionThrottle
 from informer.changes import Change, Quarantined, Removed
-from informer.errors import ApiError
 from informer.factory import InformerFactory
 from informer.objects import KubeObject
 from informer.resource import Resource
-
-_log = logging.getLogger("eviction.drain")
-
-
-TIME_IS_UP: Final = "time is up"
-NO_SUCH_NODE: Final = "the node does not exist"
 
 _BUDGETS: Final = [
     Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")
@@ -47,13 +41,10 @@ class _Drain:
     """The drain of one node between two steps. Times are on the loop's clock."""
 
     state: NodeState
+    reader: NodeReader
     lock: asyncio.Lock = field(factory=asyncio.Lock)
     step_due: float = math.inf
     expiry: asyncio.TimerHandle | None = None
-    read_at: float = -math.inf
-    must_read: bool = True
-    watched: bool = False  # the informers were live when the last read began
-    errors: list[ApiError] = field(factory=list)  # of the last few reads, since one succeeded
 
 
 class Drainer:
@@ -148,7 +139,8 @@ class Drainer:
         if not isinstance(deadline, Deadline | None):
             raise TypeError(f"deadline is a Deadline, such as Deadline.since(started_at, 600), not {deadline!r}")
         if node not in self._drains:
-            self._drains[node] = _Drain(NodeState(node, self._rules))
+            state = NodeState(node, self._rules)
+            self._drains[node] = _Drain(state, NodeReader(self._api, state))
         drain, delay = self._drains[node], 0.0
         async with drain.lock:
             drain.step_due = math.inf
@@ -171,97 +163,39 @@ class Drainer:
             self._evictor.forget(node)
 
     async def _step(self, drain: _Drain, deadline: Deadline) -> NodeProgress:
-        state = drain.state
-        try:
-            # After the deadline the node is still read: it may have been drained in time.
-            async with asyncio.timeout(deadline.remaining() or None):
-                watches = (self._pod_watch, self._node_watch, self._budget_watch)
-                await run_all(watch.start() for watch in watches)
-                if self._read_due(drain) <= self._now() + 1e-6 and (end := await self._read(drain, deadline)):
-                    self.forget(state.name)
-                    return end
-        except TimeoutError:
-            drain.must_read = True
-        if drain.errors or deadline.expired or any(pod.objection for pod in state.pending()):
+        state, reader = drain.state, drain.reader
+        if end := await self._read_if_due(reader, deadline):
+            self.forget(state.name)
+            return end
+        error, requeue = reader.failures.last, Requeue.DONE
+        if error or deadline.expired or any(pod.objection for pod in state.pending()):
             self._evictor.give_way(state.name)
-            requeue = Requeue.DONE
         else:
             requeue = await self._evictor.evict(state, deadline)
-        progress = state.progress(self._now())
-        if drain.errors:
-            refused = sum(map(cluster.is_refusal, drain.errors[-MAX_REFUSALS:])) == MAX_REFUSALS
-            progress = evolve(progress, problem=str(drain.errors[-1]), failed=refused)
+        now = self._now()
+        progress = state.progress(now)
+        if error:
+            progress = evolve(progress, problem=str(error), failed=reader.failures.needs_human)
         if deadline.expired:
             self._evictor.forget(state.name)
             return timed_out(progress)
-        due = max(self._now() + 1, self._budget_watch.retry_at)
-        if drain.errors or drain.must_read or state.leaving(self._now()) or not state.pending():
-            due = min(due, self._read_due(drain))
-        requeue = soonest(requeue, Requeue.after(min(due - self._now(), _STEP_SECONDS)))
-        return evolve(progress, requeue=deadline.clamp(requeue))
+        due = min(max(now + 1, self._budget_watch.retry_at), now + _STEP_SECONDS)
+        if error or reader.stale or state.leaving(now) or not state.pending():  # refused pods are not worth a poll
+            due = min(due, reader.due(watched=self._watched(), nodes=len(self._drains)))
+        return evolve(progress, requeue=deadline.clamp(soonest(requeue, Requeue.after(due - now))))
 
-    # ------------------------------------------------------------------ reading
-
-    def _read_due(self, drain: _Drain) -> float:
-        """Return the time from which on a step reads the node and its pods again."""
-        state, now = drain.state, self._now()
-        if drain.errors:
-            return drain.read_at + cluster.retry_delay(len(drain.errors), drain.errors[-1])
-        leaving, pending = state.leaving(now), state.pending()
-        if drain.must_read or not (leaving or pending or state.unreadable):
-            return now
-        since = min((pod.leaving_since or now for pod in leaving), default=now)
-        if not (drain.watched and self._watched()):
-            # Poll: about ten nodes a second at most, and less often the longer a pod takes.
-            due = drain.read_at + min(max(1, len(self._drains) / 10, (drain.read_at - since) / 10), _STEP_SECONDS)
-        elif leaving:
-            # A watch can die in silence. An eviction that it has not shown after a few seconds is a sign of that.
-            due = max(drain.read_at, since) + (_STEP_SECONDS if all(pod.ref.terminating for pod in leaving) else 5)
-        else:
-            due = drain.read_at + _STEP_SECONDS if state.unreadable else math.inf
-        return min(due, max(pod.grace_ends for pod in leaving)) if leaving and state.unreachable else due
+    async def _read_if_due(self, reader: NodeReader, deadline: Deadline) -> NodeProgress | None:
+        with suppress(TimeoutError):
+            # After the deadline the node is still read: it may have been drained in time.
+            async with asyncio.timeout(deadline.remaining() or None):
+                await run_all(watch.start() for watch in (self._pod_watch, self._node_watch, self._budget_watch))
+                if reader.due(watched=self._watched(), nodes=len(self._drains)) <= self._now() + 1e-6:
+                    async with self._slots:
+                        return await reader.read(watched=self._watched(), may_cordon=not deadline.expired)
+        return None
 
     def _watched(self) -> bool:
         return self._pod_watch.live and self._node_watch.live
-
-    async def _read(self, drain: _Drain, deadline: Deadline) -> NodeProgress | None:
-        """Cordon the node if need be, then list its pods. Returns the last report if that ends the drain."""
-        state, node = drain.state, None
-        try:
-            async with self._slots:
-                drain.must_read, drain.watched = False, self._watched()
-                node, server_time = await cluster.read_node(self._api, state.name)
-                if state.node is not None and state.node.metadata.uid != node.metadata.uid:
-                    problem = "the node was replaced by a new one of the same name"
-                    return evolve(state.progress(self._now()), failed=True, problem=problem, requeue=Requeue.after(1))
-                if not node.spec.unschedulable and not deadline.expired:
-                    if state.node is not None:
-                        _log.warning("%s: was uncordoned during its drain; cordoning it again", state.name)
-                        state.node = None  # the pods that have come meanwhile came before this cordon
-                    node, server_time = await cluster.set_cordoned(self._api, state.name, cordoned=True)
-                server_ahead = server_time - self._now()
-                with state.listing():
-                    listed = await cluster.list_pods(self._api, state.name)
-                    state.on_list(node, listed, self._now(), server_ahead=server_ahead)
-                    progress = state.progress(self._now())
-        except ApiError as error:
-            if node is None and error.status == 404:
-                return evolve(state.progress(self._now()), failed=True, problem=NO_SUCH_NODE)
-            drain.errors = [*drain.errors[-4:], error]
-            return None
-        except asyncio.CancelledError:
-            drain.must_read = True
-            raise
-        finally:
-            drain.read_at = self._now()
-        drain.errors = []
-        drain.must_read |= not node.spec.unschedulable
-        if progress.blocked or state.pending() or drain.must_read:
-            return None
-        progress = evolve(progress, done=True)
-        if progress.unconfirmed or progress.left:
-            _log.warning("%s", progress.message)
-        return progress
 
     # ------------------------------------------------------------------ between steps
 
@@ -283,7 +217,7 @@ class Drainer:
         if pod is None or (drain := self._drains.get(pod.spec.node_name)) is None:
             return
         if isinstance(change, Quarantined) or f"{pod.metadata.namespace}/{pod.metadata.name}" in drain.state.unreadable:
-            drain.must_read = True
+            drain.reader.stale = True
         elif not drain.state.on_event(pod, self._now(), gone=isinstance(change, Removed)):
             return
         self._wake(drain.state.name)
@@ -296,17 +230,11 @@ class Drainer:
         if removed and not drain.lock.locked():
             self._forget_in(drain, 5.0)  # a controller runs no step for a node that is gone
         if removed or node.unreachable != drain.state.unreachable:
-            drain.must_read = True
+            drain.reader.stale = True
             self._wake(drain.state.name)
 
     def _on_budget(self, change: Change[dict[str, Any]]) -> None:
         self._evictor.on_budget(change, self._budget_watch.informers[0].resource.api_version)
-
-
-def timed_out(progress: NodeProgress) -> NodeProgress:
-    """Return the report for a drain whose deadline found it in this state."""
-    problem = "; ".join(filter(None, (TIME_IS_UP, progress.problem)))
-    return evolve(progress, failed=True, problem=problem, requeue=Requeue.DONE)
 
 
 def node_names(nodes: str | Iterable[str]) -> list[str]:

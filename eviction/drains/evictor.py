@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from eviction.budgets import BudgetIndex, Place, spares_unready
 from eviction.deadline import Deadline
@@ -20,6 +20,9 @@ from eviction.refusal import Refusal, RefusalKind
 from eviction.requeue import Requeue
 from eviction.throttle import EvictionThrottle
 from informer.changes import Change, Quarantined, Removed, Updated
+
+_ANSWER_SECONDS: Final = 3.0
+"""With half a second more for each pod, the time for which evictions under way hold their share of a budget."""
 
 
 class _Group(NamedTuple):
@@ -64,6 +67,7 @@ class Evictor:
         self._budgets = BudgetIndex(throttle, wake=self._on_released, metrics=metrics)
         self._queue = BudgetQueue(self._budgets.headroom, step_due, self._on_turn)
         self._groups: dict[str, set[_Group]] = {}
+        self._sync_failures: dict[Place, Refusal] = {}
 
     async def evict(self, state: NodeState, deadline: Deadline) -> Requeue:
         """Run one pass over each group of the node's pods."""
@@ -82,6 +86,10 @@ class Evictor:
         async def one(group: _Group, pods: list[PodState]) -> None:
             evict = self._evict_group if group.budget is None else self._evict_in_turn
             results.add(group, await evict(state, group, pods, deadline))
+            if group.budget in self._sync_failures:  # the server calls such a budget closed, or "still being processed"
+                for pod in pods:
+                    if pod.refusal is not None and pod.refusal.kind in BUDGET_KINDS:
+                        pod.refusal = self._sync_failures[group.budget]
 
         try:
             await run_all(one(group, pods) for group, pods in groups.items())
@@ -102,11 +110,12 @@ class Evictor:
         if not share:
             claim.waiting = True
             return Requeue.DONE
-        claim.waiting, claim.evicting = False, True
+        claim.waiting, claim.answers_due = False, self._now() + _ANSWER_SECONDS + share / 2
+        self._queue.offer(group.budget)
         try:
             requeue = await self._evict_group(state, group, pods[:share], deadline)
         finally:
-            claim.evicting = False
+            claim.answers_due = None
         rest = [pod for pod in state.pending() if pod in pods and not _held_by_webhook(pod)]
         # A node with other trouble must not sit on the headroom.
         claim.pods = len(rest) if all(pod.refusal is None or pod.refusal.kind in BUDGET_KINDS for pod in rest) else 0
@@ -182,6 +191,11 @@ class Evictor:
         if budget is None:
             return
         place = (budget["metadata"]["namespace"], budget["metadata"]["name"])
+        self._sync_failures.pop(place, None)
+        for condition in () if isinstance(change, Removed) else read(budget, "status", "conditions") or ():
+            if read(condition, "reason") == "SyncFailed":
+                cause = f"{read(condition, 'message')!s:.300}"
+                self._sync_failures[place] = Refusal(RefusalKind.BUDGET_SYNC_FAILED, cause, place[1])
         self._queue.changed(place)
         if not isinstance(change, Updated) or _coverage(change.old) != _coverage(budget):
             for node in self._queue.nodes(place):

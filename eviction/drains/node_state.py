@@ -23,6 +23,13 @@ _RETURNS: Final = (
 )
 
 
+def require_flags(**flags: object) -> None:
+    """Refuse anything but True and False: the "false" of an environment variable would count as true."""
+    for name, flag in flags.items():
+        if flag not in (True, False):
+            raise TypeError(f"{name} is True or False, not {flag!r}")
+
+
 @frozen
 class Rules:
     """The arguments of a drain that say which pods go, and how."""
@@ -35,9 +42,7 @@ class Rules:
     @classmethod
     def of(cls, *, force: bool, delete_emptydir_data: bool, pod_selector: str, grace_period: int | None) -> Rules:
         """Check the arguments."""
-        for name, flag in (("force", force), ("delete_emptydir_data", delete_emptydir_data)):
-            if flag not in (True, False):  # the "false" of an environment variable would lose data
-                raise TypeError(f"{name} is True or False, not {flag!r}")
+        require_flags(force=force, delete_emptydir_data=delete_emptydir_data)
         if grace_period is not None:
             if type(grace_period) is not int or grace_period < 0:
                 raise ValueError(f"grace_period is whole seconds, or None for each pod's own, not {grace_period!r}")
@@ -88,7 +93,10 @@ class PodState:
         """Why it is still there."""
         if self.leaving_since is not None:
             return f"{TERMINATING}, with finalizers {' '.join(self.finalizers)}" if self.finalizers else TERMINATING
-        return self.objection or ("not tried yet" if self.refusal is None else describe_refusal(self.refusal))
+        if self.objection or self.refusal is None:
+            return self.objection or "not tried yet"
+        has_cause = self.refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED)
+        return describe_refusal(self.refusal) + (f": {self.refusal.message}" if has_cause else "")
 
 
 @define(eq=False)
@@ -100,7 +108,7 @@ class NodeState:
     node: Node | None = None
     unreadable: Mapping[str, str] = field(factory=dict)
     _pods: dict[str, PodState] = field(factory=dict)  # by uid
-    _evicted: list[str] = field(factory=list)
+    _evicted: dict[str, str] = field(factory=dict)  # keys by uid
     _returns: dict[str, int] = field(factory=dict)  # for the next pod of each controller
     _listed_version: str = ""
     _server_ahead: float = 0.0  # the server's clock minus ours
@@ -119,11 +127,8 @@ class NodeState:
 
     def on_list(self, node: Node, listed: PodList, now: float, *, server_ahead: float) -> None:
         """Replace the pods by a list that was made after `node` was read."""
-        self._server_ahead, self._listed_version, self.unreadable = (
-            server_ahead,
-            listed.resource_version,
-            listed.unreadable,
-        )
+        self._listed_version, self.unreadable = listed.resource_version, listed.unreadable
+        self._server_ahead = server_ahead
         uids = {pod.metadata.uid for pod in listed.pods}
         self._pods = {uid: known for uid, known in self._pods.items() if uid in uids}
         for pod in listed.pods:
@@ -150,10 +155,13 @@ class NodeState:
     def on_result(self, result: EvictResult, now: float) -> None:
         """Apply the answer to an eviction. The pod's deletion may have arrived before it."""
         if result.outcome is Outcome.EVICTED:
-            self._evicted.append(result.pod.key)
+            self._evicted[result.pod.uid] = result.pod.key
         if (known := self._pods.get(result.pod.uid)) is None:
             return
-        refusal = known.refusal = result.refusal
+        refusal = result.refusal
+        # Of several failures in a row the first is reported: their texts differ in ports and times.
+        if not (refusal and known.refusal and refusal.kind is known.refusal.kind is RefusalKind.TRANSIENT):
+            known.refusal = refusal
         unauthorized = refusal is not None and refusal.kind is RefusalKind.FORBIDDEN
         known.unauthorized = known.unauthorized + 1 if unauthorized else 0
         if refusal is None and known.leaving_since is None:
@@ -190,9 +198,10 @@ class NodeState:
         created = pod.metadata.creation_timestamp
         since_cordon = -math.inf if created is None else created.timestamp() - node.cordoned_at
         tolerates = pod.tolerates_cordon and node.spec.unschedulable
-        late = tolerates and (self.node is not None or since_cordon > 0)
-        # A pod from before the cordon has not come back: the scheduler was still binding it.
-        returns = 0 if -math.inf < since_cordon < 0 else self._returns.get(pod.controller_uid, 0)
+        # A pod from before the cordon has not come back, however late it is seen: it was not bound, selected or readable.
+        older = -math.inf < since_cordon < 0
+        late = tolerates and not older and (self.node is not None or since_cordon > 0)
+        returns = 0 if older else self._returns.get(pod.controller_uid, 0)
         # Timestamps have whole seconds. After a restart, only a replacement from a later second is known to be late.
         too_early = tolerates and abs(now + self._server_ahead - node.cordoned_at) < 1
         return PodState(pod.ref(), late, returns, pod.controller_uid, now + 1 if too_early or returns else now)
@@ -223,7 +232,7 @@ class NodeState:
             failed=any(pod.needs_human for pod in pending) or (bool(self.unreadable) and not in_the_way),
             blocked={pod.ref.key: pod.reason for pod in in_the_way}
             | {key: f"cannot be read: {problem}" for key, problem in self.unreadable.items()},
-            evicted=tuple(self._evicted),
+            evicted=tuple(self._evicted.values()),
             left=tuple(sorted(pod.ref.key for pod in pods if pod.late)),
             unconfirmed=tuple(sorted(pod.ref.key for pod in pods if self._unconfirmed(pod, now))),
         )

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from eviction.evict import SHOWN_PODS
 from eviction.requeue import Requeue
 from informer.errors import InformerError
 
 TERMINATING = "terminating"
+NO_SUCH_NODE = "the node does not exist"
 
 
 @frozen
@@ -55,20 +56,24 @@ class NodeProgress:
             more = f", and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
             return f"{len(names)} pod{'s' * (len(names) > 1)} {what}: {', '.join(shown)}{more}" if names else ""
 
+        def blocked(*, leaving: bool) -> list[str]:
+            return [f"{pod} ({why})" for pod, why in self.blocked.items() if why.startswith(TERMINATING) == leaving]
+
         parts = (
             "drained" if self.done else self.problem,
             pods(self.evicted if self.dry_run else (), "would be evicted"),
-            pods(
-                [f"{pod} ({why})" for pod, why in self.blocked.items() if not why.startswith(TERMINATING)],
-                "not evicted",
-            ),
-            pods(
-                [f"{pod} ({why})" for pod, why in self.blocked.items() if why.startswith(TERMINATING)], "not gone yet"
-            ),
+            pods(blocked(leaving=False), "not evicted"),
+            pods(blocked(leaving=True), "not gone yet"),
             pods(self.left, "left, which came after the cordon and would come back"),
             pods(self.unconfirmed, "unconfirmed, since the node is unreachable"),
         )
         return f"{self.node}: {'; '.join(filter(None, parts)) or 'no pod to evict'}"
+
+
+def timed_out(progress: NodeProgress) -> NodeProgress:
+    """Return the report for a drain whose deadline found it in this state."""
+    problem = "; ".join(filter(None, ("time is up", progress.problem)))
+    return evolve(progress, failed=True, problem=problem, requeue=Requeue.DONE)
 
 
 @frozen

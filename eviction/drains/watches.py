@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from attrs import define, field
 
-from eviction.drains.cluster import is_refusal, retry_delay
+from eviction.drains.cluster import Failures
 from informer.changes import Added, Change, Removed, Updated
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.errors import ApiError, SyncError
@@ -51,7 +51,7 @@ class Watch:
     _benefit: str
     informers: list[SharedInformer[Any]] = field(factory=list, init=False)
     retry_at: float = field(default=float("-inf"), init=False)
-    _failures: int = field(default=0, init=False)
+    _failures: Failures = field(factory=Failures, init=False)
     _warned: bool = field(default=False, init=False)
     _lock: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
@@ -63,13 +63,13 @@ class Watch:
     async def start(self) -> None:
         """Make the informers if that is due, and give them a few seconds to sync."""
         clock = asyncio.get_running_loop().time
-        if self._failures and self._lock.locked():
+        if self._failures.last and self._lock.locked():
             return  # only the first attempt holds up every node
         async with self._lock:
             if clock() < self.retry_at:
                 return
             try:
-                async with asyncio.timeout(_START_SECONDS * (1 + min(self._failures, 3))):
+                async with asyncio.timeout(_START_SECONDS * (1 + min(self._failures.count, 3))):
                     resource = await self._allowed_version()
             except (ApiError, TimeoutError) as error:
                 self.retry_at = clock() + self._failed(error)
@@ -99,15 +99,14 @@ class Watch:
 
     def _failed(self, error: ApiError | TimeoutError) -> float:
         """Return the seconds until the next attempt."""
-        self._failures += 1
         if isinstance(error, TimeoutError):
+            self._failures.add(ApiError("no answer"))
             return 60.0
-        if not is_refusal(error) or error.status == 401:
-            return retry_delay(self._failures, error)
-        if not self._warned:
+        self._failures.add(error)
+        if self._failures.refusals and error.status != 401 and not self._warned:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)
-        return _ASK_AGAIN_SECONDS
+        return _ASK_AGAIN_SECONDS if self._failures.needs_human and error.status != 401 else self._failures.retry_in
 
 
 def last_state(change: Change[T]) -> T | None:

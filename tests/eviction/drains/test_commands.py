@@ -23,6 +23,7 @@ from .simulation import EVICTION, GRACE, NODES, PODS, TOLERATES, Simulation
 
 BROKEN = faults.status_answer(500, "InternalError", "etcd is away")
 FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
+NO_ROUTE = faults.Answer(404, "default backend")
 
 
 def logged(caplog: pytest.LogCaptureFixture, level: int = logging.WARNING) -> list[str]:
@@ -135,6 +136,15 @@ async def test_a_node_that_is_uncordoned_meanwhile(
     assert logged(caplog) == ["n0: was uncordoned during its drain; cordoning it again"]
 
 
+async def test_a_program_that_keeps_uncordoning(server: Simulation, api: Any) -> None:
+    """When every cordon is undone, it should stop fighting and say so, and not call the node drained."""
+    server.pod(*server.nodes(1), stops_after=9)
+    for tenth in range(1, 100):
+        server.later(tenth / 10, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    assert "another program keeps uncordoning the node" in str(await failure(api, "n0"))
+    assert sum(one.method == "PATCH" for one in server.requests) == 4
+
+
 async def test_a_node_that_is_replaced(server: Simulation, api: Any) -> None:
     """When a new machine takes the node's name, it should not be cordoned."""
     server.pod(*server.nodes(1), stops_after=None)
@@ -177,6 +187,10 @@ TROUBLES: dict[str, Callable[[Simulation], object]] = {
     "n0: not cordoned: 403": lambda server: server.faults.add(match("patch", name="n0"), FORBIDDEN, times=None),
     "n0: not cordoned: 500": lambda server: server.faults.add(match("patch", name="n0"), BROKEN, times=None),
     "web-0 (forbidden: no)": lambda server: server.faults.add(match("create", name="web-0"), FORBIDDEN, times=None),
+    "n0: not cordoned: 404": lambda server: server.faults.add(match(name="n0"), NO_ROUTE, times=None),
+    "resets spec.unschedulable": lambda server: server.faults.add(
+        match("patch", name="n0"), faults.Answer(200, json.dumps(server.get(NODES, "n0"))), times=None
+    ),
     "comes back after each eviction": lambda server: server.pod("n0", "pinned", comes_back=True),
     "more than one disruption budget": lambda server: [
         server.pod("n0", "db"),
@@ -239,7 +253,7 @@ async def test_bad_arguments(server: Simulation, api: Any) -> None:
         with pytest.raises((TypeError, ValueError), match="name"):
             await drain(api, bad)
     options = {"timeout": "10m", "grace_period": -1, "force": "false", "pod_selector": {"a": "b"}, "on_progress": 1}
-    for name, bad in {**options, "throttle": 30, "metrics": CollectorRegistry()}.items():
+    for name, bad in {**options, "dry_run": "false", "throttle": 30, "metrics": CollectorRegistry()}.items():
         with pytest.raises((TypeError, ValueError), match=name):
             await drain(api, "n0", **{name: bad})
     assert (await drain(api, [])).done
@@ -283,6 +297,60 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
     await drain(api, nodes)
     assert (server.elapsed, server.refused) == (pytest.approx(250.5), 8)
     assert sum(20 < one.time - began < 249 for one in server.requests) == 8
+
+
+@pytest.mark.parametrize("trouble", ["hangs", "fails", "deleted"])
+async def test_trouble_at_the_head_of_a_queue(server: Simulation, api: Any, trouble: str) -> None:
+    """When the first node of a budget cannot use its turn, the next one should get it within seconds."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    first, *_ = [server.pod(node) for node in nodes * 2]
+    if trouble == "deleted":
+        server.later(1, server.delete, NODES, "n0")
+    else:
+        server.faults.add(match("create", name=first), BROKEN if trouble == "fails" else faults.NoAnswer(), times=None)
+    assert (await failure(api, nodes, timeout=10)).result.nodes["n1"].done
+
+
+async def test_two_drains_at_once(server: Simulation, api: Any) -> None:
+    """When two drains share a node and a budget, both should end at the budget's pace."""
+    server.budget("web", 1)
+    for node in server.nodes(3) * 2:
+        server.pod(node)
+    await asyncio.gather(drain(api, ["n0", "n1"]), drain(api, ["n2", "n1"]))
+    assert (server.elapsed, len(server.objects(PODS))) == (10.5, 0)
+
+
+@pytest.mark.parametrize("observed", [0, 1])
+async def test_a_budget_that_cannot_be_computed(server: Simulation, api: Any, observed: int) -> None:
+    """When the disruption controller fails on a budget, each node that waits for it should name the cause."""
+    nodes, cause = server.nodes(2), "jobs.batch does not implement the scale subresource"
+    server.budget("web", 0)
+    condition = {"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": cause}
+    server.patch(BUDGETS, "web", {"status": {"observedGeneration": observed, "conditions": [condition]}})
+    for node in nodes:
+        server.pod(node)
+    assert str(await failure(api, nodes)).count(f"(disruption budget web failed to sync: {cause})") == 2
+
+
+async def test_a_webhook_that_is_down(server: Simulation, api: Any) -> None:
+    """When evictions fail with a text that changes each time, the report should give the cause, and stay the same."""
+    server.pod(*server.nodes(1))
+    for port in range(3):
+        server.faults.add(EVICTION, faults.status_answer(500, "InternalError", f"failed calling webhook: port {port}"))
+    heard: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=heard.append)
+    assert ["failed calling webhook" in one.message for one in heard] == [True, False, False]
+
+
+async def test_budgets_that_are_refused_once(server: Simulation, api: Any) -> None:
+    """When a starting server refuses the first read of the budgets, the drain should still go at their pace."""
+    server.budget("web", 1)
+    for node in server.nodes(1) * 3:
+        server.pod(node)
+    server.faults.add(match("list", BUDGETS), FORBIDDEN)
+    await drain(api, "n0")
+    assert server.elapsed <= 4.5 + 1
 
 
 async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
@@ -336,6 +404,18 @@ async def test_a_pod_that_tolerates_the_cordon(server: Simulation, api: Any, tol
     for _ in range(2):
         result = await drain(api, "n0", timeout=100)
         assert (result.nodes["n0"].left, server.on("n0")) == (("default/web-1",), ["web-1"])
+
+
+@pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
+async def test_an_old_pod_that_is_seen_late(server: Simulation, api: Any, hidden: tuple[bytes, bytes]) -> None:
+    """When a pod from before the cordon tolerates it and is first seen during the drain, it should be evicted, not left."""
+    server.pod(*server.nodes(1), stops_after=9)
+    pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
+    server.store(pod, lambda raw: raw.replace(*hidden))
+    await asyncio.sleep(5)
+    server.later(3, server.store, pod)
+    await drain(api, "n0", pod_selector="app")
+    assert server.on("n0") == []
 
 
 @pytest.mark.parametrize("dies_at", [0, 10, 50])

@@ -1,0 +1,111 @@
+"""Read a node and its pods from the server, after the cordon, and decide when that has to be done again."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from eviction.drains import cluster
+from eviction.drains.node_state import NodeState
+from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
+from eviction.requeue import Requeue
+from informer.errors import ApiError
+
+_log = logging.getLogger("eviction.drain")
+
+_SLOW_POLL_SECONDS: Final = 30.0
+_CORDONS_PER_MINUTE: Final = 3
+
+
+@define(eq=False)
+class NodeReader:
+    """Fills the state of one node. Only a read can call the node done; an informer may be behind.
+
+    Attributes:
+        state: Gets the node and its pods.
+        stale: The next step has to read.
+        failures: The reads that have failed since one succeeded.
+    """
+
+    _api: Any
+    state: NodeState
+    stale: bool = True
+    failures: cluster.Failures = field(factory=cluster.Failures)
+    _read_at: float = -math.inf
+    _watched: bool = False  # the informers were live when the last read began
+    _cordoned_at: list[float] = field(factory=list)
+
+    def due(self, *, watched: bool, nodes: int) -> float:
+        """Return the time of the next read, given whether the informers are live and how many nodes are being drained."""
+        state, now = self.state, _now()
+        if self.failures.last:
+            return self._read_at + self.failures.retry_in
+        leaving = state.leaving(now)
+        if self.stale or not (leaving or state.pending() or state.unreadable):
+            return now
+        since = min((pod.leaving_since or now for pod in leaving), default=now)
+        if not (self._watched and watched):
+            # Poll: about ten nodes a second at most, and less often the longer a pod takes.
+            due = self._read_at + min(max(1, nodes / 10, (self._read_at - since) / 10), _SLOW_POLL_SECONDS)
+        elif leaving:
+            # A watch can die in silence. An eviction that it has not shown after a few seconds is a sign of that.
+            due = max(self._read_at, since) + (_SLOW_POLL_SECONDS if all(pod.ref.terminating for pod in leaving) else 5)
+        else:
+            due = self._read_at + _SLOW_POLL_SECONDS if state.unreadable else math.inf
+        return min(due, max(pod.grace_ends for pod in leaving)) if leaving and state.unreachable else due
+
+    async def read(self, *, watched: bool, may_cordon: bool) -> NodeProgress | None:
+        """Cordon the node if need be, then list its pods. Returns the last report if that ends the drain."""
+        self.stale, self._watched = False, watched
+        try:
+            return await self._read(may_cordon=may_cordon)
+        except ApiError as error:
+            if cluster.is_missing(self.state.name, error):
+                return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
+            self.failures.add(error)
+            return None
+        except asyncio.CancelledError:
+            self.stale = True
+            raise
+        finally:
+            self._read_at = _now()
+
+    async def _read(self, *, may_cordon: bool) -> NodeProgress | None:
+        state = self.state
+        node, server_time = await cluster.read_node(self._api, state.name)
+        if state.node is not None and state.node.metadata.uid != node.metadata.uid:
+            problem = "the node was replaced by a new one of the same name"
+            return evolve(state.progress(_now()), failed=True, problem=problem, requeue=Requeue.after(1))
+        if may_cordon and not node.spec.unschedulable:
+            node, server_time = await self._cordon()
+        server_ahead = server_time - _now()
+        with state.listing():
+            state.on_list(node, await cluster.list_pods(self._api, state.name), _now(), server_ahead=server_ahead)
+            progress = state.progress(_now())
+        self.failures = cluster.Failures()
+        self.stale |= not node.spec.unschedulable
+        if progress.blocked or state.pending() or self.stale:
+            return None
+        progress = evolve(progress, done=True)
+        if progress.unconfirmed or progress.left:
+            _log.warning("%s", progress.message)
+        return progress
+
+    async def _cordon(self) -> tuple[cluster.Node, float]:
+        self._cordoned_at = [time for time in self._cordoned_at if time > _now() - 60]
+        if len(self._cordoned_at) >= _CORDONS_PER_MINUTE:
+            raise ApiError("another program keeps uncordoning the node", reason=cluster.UNDONE)
+        if self.state.node is not None:
+            _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
+            self.state.node = None  # the pods that have come meanwhile came before this cordon
+        answer = await cluster.set_cordoned(self._api, self.state.name, cordoned=True)
+        self._cordoned_at.append(_now())
+        return answer
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
