@@ -22,6 +22,7 @@ from informer.testing.faults import Answer, Rule, match
 if TYPE_CHECKING:
     from informer.testing.server import FakeApiServer, SubresourceCall
 
+NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
 BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", kind="PodDisruptionBudget")
 BETA_BUDGETS: Final = Resource("policy", "v1beta1", "poddisruptionbudgets", kind="PodDisruptionBudget")
@@ -37,7 +38,7 @@ class FakeEvictions:
     """Serves evictions on a fake server from the moment it is made.
 
     Attributes:
-        server: serves pods and budgets already.
+        server: serves pods already, and from now on budgets too.
         budgets: the resource the budgets are read from; its version is also that of the Eviction it understands.
         evicted: `namespace/name` of each pod evicted so far, oldest first; a dry run is not.
         terminating: namespaces that are being deleted: 403 with the cause NamespaceTerminating.
@@ -50,6 +51,10 @@ class FakeEvictions:
     _denials: list[tuple[StatusError, Callable[[Mapping[str, Any]], bool]]] = field(default=Factory(list), init=False)
 
     def __attrs_post_init__(self) -> None:
+        try:
+            self.server.objects(self.budgets)
+        except LookupError:
+            self.server.add_resource(self.budgets)
         self.server.add_subresource(PODS, "eviction", self)
 
     @property

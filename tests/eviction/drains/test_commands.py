@@ -15,11 +15,11 @@ from prometheus_client import CollectorRegistry
 
 from eviction import DrainError, EvictionMetrics, EvictionThrottle, NodeProgress, cordon, drain, uncordon
 from informer import ApiError, Resource
-from informer.testing import faults, match
-from informer.testing.eviction import BETA_BUDGETS, BUDGETS, budget
+from informer.testing import FakeApiServer, faults, match
+from informer.testing.eviction import BETA_BUDGETS, BUDGETS, NODES, FakeEvictions, budget
 from tests.clients import CLIENTS, open_client
 
-from .simulation import EVICTION, GRACE, NODES, PODS, TOLERATES, Simulation
+from .simulation import EVICTION, GRACE, PODS, TOLERATES, Simulation
 
 BROKEN = faults.status_answer(500, "InternalError", "etcd is away")
 FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
@@ -51,6 +51,16 @@ async def test_cordon_drain_uncordon(server: Simulation, client: str, caplog: py
         assert (server.cordoned("n0"), server.cordoned("n1")) == (False, True)
         with pytest.raises(ApiError, match=r"404.*n9"):
             await cordon(api, "n9")
+
+
+async def test_on_the_plain_fake_server(caplog: pytest.LogCaptureFixture) -> None:
+    """When a user's test has only a node and a pod, it should be drained without a warning."""
+    async with FakeApiServer([NODES, PODS]) as server, server.api_client() as api:
+        evictions = FakeEvictions(server)
+        server.create(NODES, {"metadata": {"name": "n0"}})
+        server.create(PODS, {"metadata": {"name": "web"}, "spec": {"nodeName": "n0"}})
+        await drain(api, "n0", force=True, timeout=60)
+    assert (evictions.evicted, logged(caplog)) == (["default/web"], [])
 
 
 async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> None:
