@@ -90,4 +90,4 @@ def test_commands() -> None:
 @pytest.mark.parametrize("link", re.findall(r"\]\(([^)]+)\)", README))
 def test_links(link: str) -> None:
     """When the README links to a file, it should be there."""
-    assert (ROOT / link).exists()
+    assert (ROOT / link.partition("#")[0]).exists()

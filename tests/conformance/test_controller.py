@@ -302,7 +302,7 @@ async def test_waiting_for_several(two_kinds: FakeApiServer) -> None:
         assert pods.endswith("(waited 1 s)")
         assert isinstance(caught.value.__cause__, SyncError)
         two_kinds.faults.clear()
-        await factory.wait_for_sync(timeout=120)
+        await factory.wait_for_sync(timeout=125)  # the unanswered list is given up after 120 s
         async with asyncio.timeout(0):
             await factory.wait_for_sync(timeout=0)  # what is done already wins
         factory.informer(PODS, namespace="c")

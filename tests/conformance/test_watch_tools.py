@@ -90,7 +90,7 @@ async def test_trouble_with_a_watch(server: FakeApiServer, trouble: Fault, lists
         following(ApiListerWatcher(api, PODS)) as (_, told),
     ):
         server.create(PODS, {"metadata": {"name": "during"}})
-        await asyncio.sleep(120)
+        await asyncio.sleep(250 if isinstance(trouble, faults.NoAnswer) else 120)  # an answer may take 120 s
         server.create(PODS, {"metadata": {"name": "after"}})
         await asyncio.sleep(1)
         assert [text.split("@")[0] for text in told] == ["add before", "add during", "add after"]

@@ -241,7 +241,7 @@ async def test_a_new_session(client: str, ours: FakeApiServer, theirs: Stranger)
         for _ in range(3):
             await ask_list(api)
             await evict(api, PodRef(name="a", namespace="default", uid="u"))
-        assert len(api.rest_client.pool_manager.trace_configs) == 2, "one of each package"
+        assert len(api.rest_client.pool_manager.trace_configs) == 1
         old, api.rest_client = api.rest_client, type(api.rest_client)(api.configuration)
         await old.close()
         ours.faults.add(match("list"), redirect(302, theirs.url))
