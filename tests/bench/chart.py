@@ -59,7 +59,14 @@ def _groups(results: dict[str, Any]) -> Iterator[tuple[str, str, Sequence[Bar]]]
         bars: list[Bar] = []
         for row, label, kind in compared:
             costs = row[f"{rate}"]
-            bars.append((label, costs["cpu_us"], kind, f"{shortfall(costs, rate)}, delay {delay(costs)} ms"))
+            bars.append(
+                (
+                    label,
+                    costs["cpu_us"],
+                    kind,
+                    f"{shortfall(costs, rate)}, delay {delay(costs)} ms" if delay(costs) else "",
+                )
+            )
         yield f"CPU per event at {rate:,} a second (delay: median / 99th percentile)", "µs", bars
     yield (
         "Memory per object",

@@ -16,6 +16,7 @@ from urllib.request import urlopen
 
 from attrs import frozen
 
+from tests.bench import peers
 from tests.bench.measure import COUNTING, Bursts
 from tests.bench.rows import Row
 
@@ -69,9 +70,7 @@ def once(spec: dict[str, Any], *, counting: bool = False) -> Any:
     if spec["row"] == "kubernetes":
         command[0] = environment.get("INFORMER_BENCH_KUBERNETES", command[0])
     if spec["row"] == "client-go":
-        if PEER not in environment:
-            raise LeftOutError(f"build tests/bench/client-go, and name the program in {PEER}")
-        command = [environment[PEER], json.dumps(spec)]
+        command = [environment.get(PEER, ""), json.dumps(spec)]
         # It begins with a LIST, as we do. A stream is its default, and dearer.
         environment["KUBE_FEATURE_WatchListClient"] = "true" if spec.get("streamed") else "false"
     if counting:
@@ -79,6 +78,10 @@ def once(spec: dict[str, Any], *, counting: bool = False) -> Any:
         command = ["valgrind", *options, *command]
         environment |= {COUNTING: "1", "PYTHONHASHSEED": "0"}
     try:
+        if not command[0]:
+            if (prebuilt := peers.find()) is None:
+                raise LeftOutError(f"build tests/bench/client-go, and name the program in {PEER}")
+            return peers.client_go(prebuilt, spec, environment, SECONDS)
         done = subprocess.run(
             command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=SECONDS, check=True
         )

@@ -20,7 +20,7 @@ import yaml
 
 import tests.bench.__main__
 from informer import KubeObject
-from tests.bench import chart, measure, reads, report, runs, worker
+from tests.bench import chart, measure, peers, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
 from tests.bench.rows import CLUSTER, MANY_OBJECTS, OTHERS, TABLE, Row
 
@@ -145,6 +145,7 @@ def test_costs_per_call(what: str, monkeypatch: pytest.MonkeyPatch, capsys: pyte
 
 def test_a_row_that_fails_is_left_out_and_says_why(server: runs.Server, monkeypatch: pytest.MonkeyPatch):
     """When a row cannot be measured, the others should be, and it should say why."""
+    monkeypatch.setattr(peers, "find", lambda: None)
     monkeypatch.delenv(runs.PEER, raising=False)
     broken = Row("broken", {"row": "informer", "decode": "no such decoder"})
     client_go = next(row for row in TABLE if row.spec["row"] == "client-go")
@@ -161,6 +162,18 @@ def test_ratios_are_taken_in_one_round(monkeypatch: pytest.MonkeyPatch, server: 
     ours, theirs = runs.compare([Row("ours", peer="theirs"), Row("theirs")], objects=1, bursts=[], runs=3)
     assert ours == {"row": "ours", "objects": {"cpu_us": 10.0, "x_peer": 0.5}}
     assert theirs == {"row": "theirs", "objects": {"cpu_us": 20.0}}
+
+
+def test_what_client_go_prints():
+    """When client-go has run, its figures should be per object and per event."""
+    output = (
+        "mode=typed strip=false proto=true n=1000 sync_s=0.2 handlers_s=0.3 cpu_user=0.04 cpu_sys=0.02 cpu=0.0625"
+        " peak_rss_MB=48.0 rss0_MB=29.5 rss_MB=44.2 rss_per_obj=15245 heap_per_obj=10122\n"
+        "  events=1000 wall_s=1.175 (from first event 1.173) ev_per_s=852 cpu_us_per_event=199.2 peak_rss_MB=52.0 adds=1000\n"
+    )
+    figures = peers.read(output, 1000)
+    assert figures["objects"] == {"cpu_us": 62.5, "seconds": 0.3, "resident": 15245.0, "peak": 18500.0}
+    assert figures["events"] == {"cpu_us": 199.2, "seconds": 1.175}
 
 
 def test_delays():
