@@ -112,6 +112,9 @@ async def get(
         if response.content.at_eof():
             response.release()
         else:
+            # If all has arrived, the connection is back in the pool already, and would keep the unread rest there.
+            if response.content.is_eof() and response.content.exception() is None:
+                response.content.read_nowait(-1)
             response.close()
 
 

@@ -414,6 +414,14 @@ async def test_deadline_in_time(server: FakeApiServer) -> None:
         assert json.loads(await fetch(api))["kind"] == "WidgetList"
 
 
+async def test_an_unread_answer_is_dropped(server: FakeApiServer) -> None:
+    """When a reader leaves an answer that has arrived in full, it should not stay in memory with the idle connection."""
+    async with server.api_client() as api:
+        async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
+            await response.content.wait_eof()
+        assert response.content.at_eof()
+
+
 async def test_only_the_servers_time_counts(server: FakeApiServer) -> None:
     """When a reader is slow, its time should not count against the server's, whose pauses add up."""
     script = faults.Script(b"a", faults.Wait(104), b"b", faults.Wait(4), b"c", faults.Wait(4), b"d")

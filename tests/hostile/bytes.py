@@ -139,6 +139,8 @@ class Content:
     def at_eof(self) -> bool:
         return not self.chunks
 
+    is_eof = at_eof
+
     def set_exception(self, error: BaseException) -> None:
         raise AssertionError(error)
 
