@@ -335,3 +335,21 @@ async def test_openshift(openshift, caplog, role, blocks):
             if role == "adopting":
                 assert owners(await context.apply(CONFIG_MAPS, config_map("helm"), adopt=True)) == ["a"]
     assert len(Log(caplog).at(logging.WARNING, "blockOwnerDeletion")) == (role != "adopting")
+
+
+async def test_the_old_role(core: Cluster, place: Place):
+    """When the role has only the verbs of the writes themselves, it should suffice for conflicts, take-overs and other owners."""
+    patching = {"apiGroups": ["policy"], "resources": [OWNERS.plural, f"{OWNERS.plural}/status"], "verbs": ["patch"]}
+    api = await core.api_client(kubeconfig=await core.account(*OLD_RULES, patching))
+    parent = [reference(await place.create(SECRETS, "parent"))]
+    await place.create(CONFIG_MAPS, "helm")
+    async with during_a_run(api, OWNERS, place.name) as (context, _):
+        await place.patch(OWNERS, "a", {"metadata": {"labels": {"a": "b"}}})
+        await context.patch_status({}, Condition("Ready", True, "Done"))
+        assert owners(await context.apply(CONFIG_MAPS, config_map("helm"))) == ["a"]
+        assert owners(await context.apply(CONFIG_MAPS, config_map(ownerReferences=parent))) == ["parent"]
+        await place.collector_has_seen(CONFIG_MAPS)
+        await core.kubectl("delete", "secret", "parent", "-n", place.name, "--cascade=orphan")
+        with pytest.raises(ApiError, match="was removed from its owners"):
+            await context.apply(CONFIG_MAPS, config_map(ownerReferences=parent, labels={"a": "b"}))
+    assert owners((await place.objects(CONFIG_MAPS))["c"]) == []
