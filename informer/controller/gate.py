@@ -131,7 +131,7 @@ class Gate:
             )
             hint = "; to run without a kind that is not installed, pass optional=True to factory.informer()"
             errors = "; ".join(sorted(scope.sync_error_text() for scope in late))
-            self._warn(f"{where}: {errors}{hint if any(map(_is_not_served, late)) else ''}")
+            self._warn(f"{where}: {errors}{hint if any(map(_is_not_served, self.informers())) else ''}")
 
     def _warn(self, text: str) -> None:
         now = asyncio.get_running_loop().time()
@@ -161,7 +161,7 @@ class Gate:
     def _can_begin(self, controller: Gated) -> bool:
         needed = self.needed_by(controller)
         for informer, scope in self._missing():
-            if _is_not_served(scope) or scope.cache.handlers.consumers > self._listeners(informer):
+            if _is_not_served(informer) or scope.cache.handlers.consumers > self._listeners(informer):
                 return False
             # A cluster-scoped key can need any namespace, except one that is still being added.
             any_namespace = not controller.informer.resource.namespaced and (scope.cache.awaited or scope.cache.synced)
@@ -208,5 +208,9 @@ class HeldKeys:
                 await add_all()
 
 
-def _is_not_served(scope: Scope[Any]) -> bool:
-    return isinstance(scope.last_error, ApiError) and scope.last_error.status == 404
+def _is_not_served(informer: SharedInformer[Any]) -> bool:
+    """True when its kind is not installed. If one namespace has synced, the 404 of another has a different cause."""
+    scopes = informer.scopes.values()
+    return not any(one.cache.synced for one in scopes) and any(
+        isinstance(one.last_error, ApiError) and one.last_error.status == 404 for one in scopes
+    )

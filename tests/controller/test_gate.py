@@ -18,6 +18,7 @@ TENANTS = Resource("example.test", "v1", "tenants", kind="Tenant", namespaced=Fa
 TROUBLES = {
     "forbidden": faults.status_answer(403, "Forbidden", "no"),
     "failing": faults.status_answer(500, "InternalError", "no"),
+    "hidden by a proxy": faults.status_answer(404, "NotFound", 'namespaces "b" not found'),
     "slow": faults.Delay(60),
 }
 
