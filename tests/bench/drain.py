@@ -95,34 +95,34 @@ async def play(
 
 
 async def fleet(cluster: Cluster, size: int) -> dict[str, Any]:
-    """Move 30 pods a node between two sets of nodes: with all budgets open, back with one closed, and again by kubectl."""
+    """Move 30 pods a node between two sets of nodes: with one budget closed, back without its pods, again by kubectl."""
     pool, tenth = Pool(cluster, await cluster.namespace()), size // 10
     apps = [f"app-{number}" for number in range(size // 2)]
 
     async def nodes() -> list[str]:  # the first app runs on the first tenth only
         return await pool.nodes(tenth, first="yes") + await pool.nodes(size - tenth)
 
-    async def settle(emptied: list[str], *, first_allows: int) -> None:
-        await pool.allow(apps[0], first_allows)
+    async def settle(emptied: list[str]) -> None:
         for node in emptied:
             await eviction.uncordon(cluster.client, node)
         await pool.schedulable(emptied)
-        for app in apps:
-            await pool.status(BUDGETS, app, currentHealthy=60, disruptionsAllowed=first_allows if app == apps[0] else 6)
+        for app in apps[1:]:
+            await pool.status(BUDGETS, app, disruptionsAllowed=6)
 
     here = await nodes()
-    for app in apps:
-        await pool.app(app, 60, ready_after=READY_AFTER, nodeSelector={"first": "yes"} if app == apps[0] else {})
-        await pool.budget(app, 6)
+    await pool.app(apps[0], 60, nodeSelector={"first": "yes"})
+    await pool.budget(apps[0], 0)
+    for batch in (apps[start : start + 4] for start in range(1, len(apps), 4)):
+        await asyncio.gather(*(pool.app(app, 60, ready_after=READY_AFTER) for app in batch))
+        await asyncio.gather(*(pool.budget(app, 6) for app in batch))
     there = await nodes()
     found: dict[str, Any] = {"nodes": size, "free": size - tenth, "pods": 60 * len(apps), "budgets": len(apps)}
-    found |= await _drain_fleet(pool, here, here[tenth:], closed=False)
-    await settle(here, first_allows=0)
-    found |= await _drain_fleet(pool, there, there[tenth:], closed=True)
-    await settle(there, first_allows=0)
-    seconds = found["closed"]["seconds"]
-    said = await cluster.shell(f"timeout {min(seconds, 170)} kubectl drain {' '.join(here[tenth:])} || test $? = 124")
-    return found | {"kubectl": {"seconds": min(seconds, 170), "nodes": said.count(" drained\n")}}
+    found |= await _drain_fleet(pool, here, here[tenth:], closed=True)
+    await settle(here)
+    found |= await _drain_fleet(pool, there, there[tenth:], closed=False)
+    await settle(there)
+    said = await cluster.shell(f"timeout {WAITING_SECONDS} kubectl drain {' '.join(here[tenth:])} || test $? = 124")
+    return found | {"kubectl": {"seconds": WAITING_SECONDS, "nodes": said.count(" drained\n")}}
 
 
 async def _drain_fleet(pool: Pool, nodes: list[str], free: list[str], *, closed: bool) -> dict[str, Any]:
@@ -196,7 +196,7 @@ def document(results: dict[str, Any]) -> str:
         lines += [head.format(**large), "| --- | --: | --: | --: | --: | --: | --: |"]
         for key, name in (
             ("closed", f"one budget closed: until the {large['free']} nodes without its pods are drained"),
-            ("open", "the same with that budget open"),
+            ("open", "the same without that budget's pods"),
             ("waiting", "waiting for the closed budget afterwards"),
         ):
             lines += [f"| {name} | {' | '.join(f'{value:,}' for value in large[key].values())} |"]
