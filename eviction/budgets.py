@@ -471,7 +471,10 @@ def _matches(selector: Any, api_version: str | None) -> Matches | None:
         return None
     if not tests and api_version != V1:
         return None if api_version is None else lambda _labels: False
-    return lambda labels: all(test(labels) for test in tests)
+    # A drain matches each pod against every budget of its namespace, and most fail at the first test. The generator was a
+    # third of that work.
+    first, *rest = tests or [lambda _labels: True]
+    return lambda labels: first(labels) and all(test(labels) for test in rest)
 
 
 def _member(selector: Any, name: str, kind: Any, default: Any) -> Any:
