@@ -363,6 +363,23 @@ async def test_budgets_that_are_refused_once(server: Simulation, api: Any) -> No
     assert server.elapsed <= 4.5 + 1
 
 
+async def test_nodes_behind_one_that_is_blocked() -> None:
+    """When a closed budget blocks the first nodes, those that share other budgets with them should finish as without it."""
+
+    async def done_at(*, blocked: bool) -> dict[str, float]:
+        async with Simulation() as server, server.api_client() as api:
+            nodes, times = server.nodes(6), {}
+            for app, allowed in (("db", 0), ("web", 1), ("cache", 2)):
+                server.budget(app, allowed)
+                for node in nodes if allowed else nodes[: 2 * blocked]:
+                    server.pod(node, app)
+            server.later(100, server.budget, "db", 2)
+            await drain(api, nodes, on_progress=lambda progress: times.update({progress.node: server.elapsed}))
+            return {node: times[node] for node in nodes[2:]}
+
+    assert await done_at(blocked=True) == await done_at(blocked=False) == {"n2": 4.5, "n3": 6.5, "n4": 8.5, "n5": 10.5}
+
+
 async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
     """When enough other pods become healthy, an unready one should go at once, though its budget has no headroom."""
     pod = server.pod(*server.nodes(1))
