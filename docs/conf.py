@@ -38,7 +38,7 @@ suppress_warnings = ["ref.python"]  # CallsApi is public in both packages
 # Names of the standard library and of other projects: linking them would need their inventories, hence the network.
 nitpick_ignore_regex = [
     (r"py:class", r"tuple\[.*"),  # napoleon splits tuple[X, ...] at its comma
-    (r"py:.*", r"(asyncio|builtins|collections|contextlib|datetime|enum|logging|pathlib|types|typing)\..*"),
+    (r"py:.*", r"(asyncio|builtins|collections|contextlib|datetime|enum|logging|os|pathlib|types|typing)\..*"),
     (r"py:.*", r"(aiohttp|attrs|attr|kubernetes_asyncio|msgspec|prometheus_client)\..*"),
     (r"py:class", r"(Any|Self|ApiClient|CollectorRegistry|TracebackType|Path|datetime|timedelta|optional)"),
     (r"py:class", r"(.*\.)?(T|T_co|K|Json|Key|State|Reason|Verdict)"),
