@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Any
@@ -279,14 +280,16 @@ async def test_hanging(fake: FakeListerWatcher, form: str):
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
     loop.wait_for_threads = False
-    release, calls, others = threading.Event(), [], []
+    begun, release, calls, others = threading.Event(), threading.Event(), [], []
 
     async def hang(new: KubeObject) -> None:
         calls.append(new.name)
+        begun.set()
         await asyncio.sleep(HOUR)
 
     def hang_in_thread(new: KubeObject) -> None:
         calls.append(new.name)
+        begun.set()
         release.wait(30)
 
     try:
@@ -297,6 +300,7 @@ async def test_hanging(fake: FakeListerWatcher, form: str):
                 hanging = informer.add_handler(on_add=hang)
             informer.add_handler(on_update=lambda _old, new: others.append(new["spec"]["n"]))
             await settle()
+            assert begun.wait(30)  # the virtual clock does not wait for the thread
             for number in range(500):
                 fake.update("a", {"n": number})
                 await asyncio.sleep(0.1)
@@ -593,6 +597,7 @@ async def test_handlers_that_remove_each_other(fake: FakeListerWatcher, count: i
         fake.update("a", {"n": 1})
         fake.update("a", {"n": 2})
         while len(returned) < count:
+            time.sleep(0.003)  # noqa: ASYNC251 - threads need real time, or the virtual limit passes before they start
             await asyncio.sleep(0.1)
             assert loop.time() < 2000
         await asyncio.gather(*(handler.remove() for handler in handlers))
