@@ -11,7 +11,7 @@ from attrs import Factory, define
 from informer import activity
 from informer._aio import TimeSlice
 from informer.errors import ApiError
-from informer.listerwatcher import ListerWatcher, ListOptions, OnItem, Page
+from informer.listerwatcher import Item, ListerWatcher, ListOptions, OnItem, Page, Withheld
 
 T = TypeVar("T")
 
@@ -35,19 +35,13 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
 
 @define
 class Pager(Generic[T]):
-    """Fetches the pages of one LIST, and ends it if the server sends the same ones again and again (kubescape#3859).
-
-    Attributes:
-        first_key: of the page that is arriving. The caller's `on_item` sets it, which saves a call for each object.
-    """
+    """Fetches the pages of one LIST, and ends it if the server sends the same ones again and again (kubescape#3859)."""
 
     _source: ListerWatcher[T]
     _name: str
-    first_key: str | None = None
     _tokens: set[str] = Factory(set)
     _first_keys: set[str] = Factory(set)
     _empty: int = 0
-    _active: bool = False
 
     async def fetch(self, options: ListOptions, on_item: OnItem[T]) -> Page[T]:
         """Fetch the next page, as `list_each` does.
@@ -55,20 +49,29 @@ class Pager(Generic[T]):
         Raises:
             ApiError: also when it begins like an earlier one, has the same token, or is one empty page too many.
         """
-        self.first_key, self._active = None, False
-        with activity.reported_to(self._on_activity):
-            page = await list_each(self._source, options, on_item)
-        self._require_progress(page.continue_token)
+        first_key: str | None = None
+        active = False
+
+        def add(item: Item[T] | Withheld) -> None:
+            nonlocal first_key
+            if first_key is None:
+                first_key = item.key
+            on_item(item)
+
+        def on_activity() -> None:
+            nonlocal active
+            active = True
+
+        with activity.reported_to(on_activity):
+            page = await list_each(self._source, options, add)
+        self._empty += first_key is None and not active
+        self._require_progress(page.continue_token, first_key)
         return page
 
-    def _on_activity(self) -> None:
-        self._active = True
-
-    def _require_progress(self, token: str) -> None:
-        self._empty += self.first_key is None and not self._active
-        if token in self._tokens or self.first_key in self._first_keys or self._empty >= EMPTY_PAGES:
+    def _require_progress(self, token: str, first_key: str | None) -> None:
+        if token in self._tokens or first_key in self._first_keys or self._empty >= EMPTY_PAGES:
             message = f"list {self._name}: the server repeats itself after {len(self._tokens)} pages"
             raise ApiError(message, reason="RepeatedPages")
         self._tokens.add(token)
-        if self.first_key is not None:
-            self._first_keys.add(self.first_key)
+        if first_key is not None:
+            self._first_keys.add(first_key)

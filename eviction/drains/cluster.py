@@ -21,8 +21,9 @@ from informer.client.lister_watcher import ApiListerWatcher
 from informer.client.single_request import exchange
 from informer.client.transport import errors_as_api_error
 from informer.errors import ApiError
-from informer.listerwatcher import ListOptions, Withheld
+from informer.listerwatcher import Item, ListOptions, Withheld
 from informer.objects import KubeObject
+from informer.paging import Pager
 from informer.resource import Resource
 
 T = TypeVar("T")
@@ -241,20 +242,22 @@ class PodList:
 
 async def list_pods(api: Any, node: str) -> PodList:
     """Return the pods of a node, as they are now."""
-    source = ApiListerWatcher(api, PODS, field_selector=f"spec.nodeName={node}")
+    pager = Pager(ApiListerWatcher(api, PODS, field_selector=f"spec.nodeName={node}"), str(PODS))
     pods, unreadable, token = [], {}, ""
+
+    def add(item: Item[KubeObject] | Withheld) -> None:
+        if isinstance(item, Withheld):
+            unreadable[item.key] = item.entry.summary
+            return
+        try:
+            pods.append(decode_pod(item.object))
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
+            unreadable[item.key] = str(error)
+
     while True:
-        page = await source.list(ListOptions(continue_token=token))
+        page = await pager.fetch(ListOptions(continue_token=token), add)
         if page.unidentifiable:
             unreadable["a pod"] = "it has no usable name"
-        for item in page.items:
-            if isinstance(item, Withheld):
-                unreadable[item.key] = item.entry.summary
-                continue
-            try:
-                pods.append(decode_pod(item.object))
-            except (msgspec.DecodeError, ValueError, RecursionError) as error:
-                unreadable[item.key] = str(error)
         if not (token := page.continue_token):
             return PodList(pods, unreadable, page.resource_version)
 

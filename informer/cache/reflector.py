@@ -360,8 +360,6 @@ class Reflector(Generic[T]):
         version = None
 
         def add(item: Item[T] | Withheld) -> None:
-            if pager.first_key is None:
-                pager.first_key = item.key
             try:  # as `store_errors()`, which would cost time for each object
                 pending.add(item)
             except Exception as error:

@@ -78,10 +78,9 @@ async def _report(source: DegradedListerWatcher[object], options: ListOptions) -
     pager = Pager(source, str(source.resource))
     checked = unidentifiable = 0
 
-    def count(item: Item[object] | Withheld) -> None:
+    def count(_item: Item[object] | Withheld) -> None:
         nonlocal checked
         checked += 1
-        pager.first_key = pager.first_key or item.key
 
     while True:
         before = checked

@@ -76,6 +76,15 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
 # ---------------------------------------------------------------- done means gone
 
 
+async def test_pages_that_repeat(server: Simulation, api: Any) -> None:
+    """When the list of pods answers with the same page again and again, the drain should say so and back off."""
+    server.nodes(1)
+    page = {"kind": "PodList", "metadata": {"resourceVersion": "1", "continue": "again"}, "items": []}
+    server.faults.add(match("list", PODS), faults.Answer(200, json.dumps(page)), times=500)
+    assert "the server repeats itself" in str(await failure(api, "n0", timeout=30))
+    assert len(server.lists(PODS)) < 50
+
+
 @pytest.mark.parametrize(
     "fault", [faults.DropEvents(), BROKEN, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
 )
