@@ -26,7 +26,7 @@ from informer.options import InformerOptions
 from informer.quarantined import QuarantinedObject
 from informer.resource import Resource, require_namespace, require_resource
 from informer.scope import PerNamespace
-from informer.selectors import field_terms, require_selector
+from informer.selectors import field_terms, name_selector, require_selector
 from informer.shared_informer import SharedInformer
 
 T = TypeVar("T")
@@ -281,8 +281,7 @@ class InformerFactory:
     def _unselected(self, wide: _Selection, decoding: _Decoding, namespace: str, name: str) -> ListerWatcher[Any]:
         """A source that ignores an informer's selectors: of one whole object, or without a name, of the metadata of all."""
         if name:
-            term = "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
-            wide = evolve(wide, field_selector=f"{wide.field_selector},{term}".lstrip(","))
+            wide = evolve(wide, field_selector=f"{wide.field_selector},{name_selector(name)}".lstrip(","))
         else:
             decoding = evolve(decoding, checks=(), metadata_only=True)
         if not namespace and isinstance(wide.namespace, str):

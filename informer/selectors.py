@@ -53,6 +53,11 @@ def compile_field_selector(text: str, /) -> FieldMatcher:
     return lambda obj: all(test(obj) for test in tests)
 
 
+def name_selector(name: str) -> str:
+    """Return the field selector for one name. That of a role may contain commas and equals signs."""
+    return "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
+
+
 def field_terms(text: str) -> list[str]:
     """Split a field selector at its commas."""
     return re.findall(r"(?:\\.|[^,\\]|\\\Z)+", text, re.DOTALL)

@@ -16,7 +16,9 @@ from typing import Any, Final, TypedDict, TypeVar
 import msgspec
 from attrs import define, frozen
 
+from eviction._status import MAX_RETRY_AFTER
 from eviction.pods import PodRef
+from informer import timeouts
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.client.single_request import exchange
 from informer.client.transport import errors_as_api_error
@@ -31,7 +33,6 @@ T = TypeVar("T")
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
 
-REQUEST_SECONDS: Final = 30.0
 REQUESTS_AT_ONCE: Final = 20
 MAX_REFUSALS: Final = 3
 """Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
@@ -219,8 +220,8 @@ async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = F
 
 async def _node_request(api: Any, method: str, name: str, **more: Any) -> tuple[Node, float]:
     what = f"{method.lower()} node {require_node_name(name)}"
-    with errors_as_api_error(what, REQUEST_SECONDS):
-        reply = await exchange(api, method, NODES.path(name=name), timeout=REQUEST_SECONDS, **more)
+    with errors_as_api_error(what, timeouts.ONE_OBJECT):
+        reply = await exchange(api, method, NODES.path(name=name), timeout=timeouts.ONE_OBJECT, **more)
     try:
         node = msgspec.json.decode(reply.checked(what), type=Node)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
@@ -295,7 +296,7 @@ class Failures:
     def retry_in(self) -> float:
         """The seconds between the last failure and the next attempt."""
         asked = self.last.retry_after if self.last else None
-        return max(2.0 ** min(self.count - 1, 4), min(asked or 0.0, 300.0))
+        return max(2.0 ** min(self.count - 1, 4), min(asked or 0.0, MAX_RETRY_AFTER))
 
 
 async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:

@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 import msgspec
 from attrs import Factory, define
 
+from informer.cache.backoff import RETRY_AFTER_CAP
 from informer.controller.failures import is_race
 from informer.controller.quarrel import Quarrel, revision
 from informer.controller.workqueue import Backoff
@@ -21,7 +22,6 @@ from informer.resource import Resource
 RUNS_PER_SECOND = 20
 QUARREL_SECONDS = 60.0
 """A write that is needed again within this time is part of a quarrel. Also the longest rest."""
-MAX_RETRY_AFTER = 300.0
 _WARN_AT = 5
 _MAX_OWNERS = 1000
 
@@ -110,7 +110,7 @@ class History:
     def honour_retry_after(self, outcome: object) -> None:
         """Hold the next run back for as long as the server has asked."""
         if isinstance(outcome, ApiError) and outcome.retry_after:
-            self._retry_at = max(self._retry_at, _now() + min(outcome.retry_after, MAX_RETRY_AFTER))
+            self._retry_at = max(self._retry_at, _now() + min(outcome.retry_after, RETRY_AFTER_CAP))
 
     def end_run(self, obj: KubeObject | QuarantinedObject, outcome: object, backoff: Backoff) -> str:
         """Decide about the rest after a run. Returns the description of a quarrel when it is time to log it."""

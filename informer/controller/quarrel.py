@@ -13,6 +13,7 @@ from informer.controller.merge_patch import encode
 from informer.objects import KubeObject
 from informer.quarantined import QuarantinedObject
 from informer.resource import Resource
+from informer.selectors import name_selector
 
 
 @frozen
@@ -88,6 +89,6 @@ def _by(managers: list[str]) -> str:
 
 def _watch(resource: Resource, key: str) -> str:
     namespace, _, name = key.rpartition("/")
-    words = [str(resource) if resource.group else resource.plural, f"--field-selector=metadata.name={name}"]
+    words = [str(resource) if resource.group else resource.plural, f"--field-selector={name_selector(name)}"]
     words += ["-n", namespace] if namespace else []
     return f"To see it happen, run: kubectl get {shlex.join(words)} --watch -o yaml --show-managed-fields"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -23,6 +22,7 @@ from informer.controller.merge_patch import encode
 from informer.errors import ApiError, InformerError
 from informer.objects import KubeObject
 from informer.resource import Resource
+from informer.selectors import name_selector
 from informer.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
@@ -156,8 +156,7 @@ class Writer:
         if not self.caches(resource):
             return await _unless_gone(get(_path(resource, key)))
         namespace, _, name = key.rpartition("/")
-        selector = "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
-        answer = await get(resource.path(namespace or None), query={"fieldSelector": selector})
+        answer = await get(resource.path(namespace or None), query={"fieldSelector": name_selector(name)})
         found = (KubeObject.parse(encode(item)) for item in raw_json.decode_json(answer)["items"] or ())
         return next((obj for obj in found if obj.key == key), None)  # some servers ignore the selector
 
