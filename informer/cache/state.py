@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Any, Generic, TypeAlias, TypeVar
+from itertools import chain
+from typing import Any, Generic, TypeAlias, TypeVar, cast
 
 from attrs import define, field
 from msgspec import Struct
@@ -83,8 +84,9 @@ class State(Generic[T]):
         if bucket is None:
             bucket = self.namespaces[namespace] = {}
         bucket[key] = item
-        for index in self.indexes.values():
-            index.put(item)
+        if self.indexes:
+            for index in self.indexes.values():
+                index.put(item)
 
     def drop(self, key: str) -> None:
         """Remove an object; nothing happens when there is none."""
@@ -242,24 +244,25 @@ class StorePendingList(Generic[T]):
     async def build(self, time_slice: TimeSlice, *, initial: bool) -> tuple[State[T], dict[type, list[Delta[T]]]]:
         """Return the new state and what it means for handlers; built in slices, while readers have the old one.
 
-        This uses up the collected objects: to release 100,000 references at once takes milliseconds.
+        The collected dict becomes that of the new state: to copy or release 100,000 references at once takes milliseconds.
         """
         old, found = self._old, self._found
-        self._old = State()  # the store releases the old objects, in slices
-        new: State[T] = State(unidentifiable=self.unidentifiable)
+        self._old, self._found = State(), {}  # the store releases the old objects, in slices
+        new: State[T] = State(cast("dict[str, Item[T]]", found), unidentifiable=self.unidentifiable)
         new.indexes = {name: index.empty_copy() for name, index in old.indexes.items()}
         deltas: dict[type, list[Delta[T]]] = {Removed: [], Quarantined: [], Updated: [], Added: []}  # client-go's order
-        for key in [*old.items, *old.quarantined]:
+        for key in chain(old.items, old.quarantined):
             if time_slice.expired():
                 await time_slice.yield_to_loop()
             if key not in found:
                 for index in new.indexes.values():
                     index.failed.pop(key, None)
                 deltas[Removed] += compute_deltas(old.get(key), Deleted(key, "", "", None))
-        for key in list(found):
+        had_any = bool(old.items or old.quarantined)
+        for key, event in found.items():
             if time_slice.expired():
                 await time_slice.yield_to_loop()
-            event, before = found.pop(key), old.items.get(key) or old.quarantined.get(key)
+            before = (old.items.get(key) or old.quarantined.get(key)) if had_any else None
             if isinstance(event, Item):
                 new.put(event)
                 if event is before:
@@ -271,6 +274,8 @@ class StorePendingList(Generic[T]):
                 new.quarantined[key] = QuarantinedItem(event, last_good(before, event))
             for delta in compute_deltas(before, event):
                 deltas[type(delta.change)].append(delta)
+        for key in new.quarantined:  # which leaves only items, as the cast says
+            del found[key]
         while late := old.indexes.keys() - new.indexes.keys():  # added while this was being built
             indexes = {name: old.indexes[name].empty_copy() for name in late}
             for item in new.items.values():

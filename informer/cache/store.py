@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from informer._aio import BackgroundTasks, TimeSlice
 from informer.cache.handlers import HandlerRegistry
@@ -65,7 +65,6 @@ class Cache(Generic[T]):
     async def _publish(self, collected: StorePendingList[T], resource_version: str) -> None:
         """Build the new state in slices, then replace the old one and tell the handlers, with no other task in between."""
         state, deltas = await collected.build(TimeSlice(), initial=not self.synced)
-        released: list[object] = []
         old, self.state = self.state, state
         self.synced = True
         self.handlers.put_list(deltas, awaited=self.awaited)
@@ -73,23 +72,23 @@ class Cache(Generic[T]):
         for kind, found in deltas.items():
             if found:
                 self.recorder.event(_KINDS[kind], len(found))
-                released += found
-        deltas.clear()
         self.recorder.undecodable(len(state.quarantined) + state.unidentifiable)
         self._advance(resource_version)
         time_slice = TimeSlice(every=1)
         time_slice.begin()
         # To release 100,000 objects at once takes tens of milliseconds. Other threads may still read the old state.
         items = iter(old.items.values())
+        replaced: list[Any] = []
         while some := [*islice(items, _RELEASED_AT_ONCE)]:
-            released += some
+            replaced += some
             if time_slice.expired():
                 await time_slice.yield_to_loop()
         del old
-        while released:
-            del released[-_RELEASED_AT_ONCE:]
-            if time_slice.expired():
-                await time_slice.yield_to_loop()
+        for released in (replaced, *deltas.values()):
+            while released:
+                del released[-_RELEASED_AT_ONCE:]
+                if time_slice.expired():
+                    await time_slice.yield_to_loop()
 
     def apply(self, event: Item[T] | Withheld | Deleted[T], /) -> None:
         """Apply one change, and tell the handlers."""
@@ -98,11 +97,13 @@ class Cache(Generic[T]):
             self.handlers.put(deltas)
             for delta in deltas:
                 self.recorder.event(_KINDS[type(delta.change)])
-        if isinstance(event, Withheld):
+        if isinstance(event, Item):
+            self._advance(event.resource_version)
+        elif isinstance(event, Withheld):
             self.recorder.undecodable()
-        # A delete may carry the object's last version, which is older than the cache (kubernetes#58545).
-        stays = isinstance(event, Deleted) and is_older(event.resource_version, self.version)
-        self._advance("" if stays else event.resource_version)
+            self._advance(event.resource_version)
+        else:  # a delete may carry the object's last version, which is older than the cache (kubernetes#58545)
+            self._advance("" if is_older(event.resource_version, self.version) else event.resource_version)
 
     def bookmark(self, bookmark: Bookmark, /) -> None:
         """Note that the store is complete up to this version."""

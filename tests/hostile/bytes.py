@@ -126,9 +126,6 @@ def mutated(draw: st.DrawFn, whole: bytes) -> bytes:
 class Content:
     chunks: list[bytes]
 
-    def read_nowait(self, _: int) -> bytes:
-        return b""
-
     async def readany(self) -> bytes:
         await asyncio.sleep(0)
         return self.chunks.pop(0) if self.chunks else b""
@@ -138,8 +135,6 @@ class Content:
 
     def at_eof(self) -> bool:
         return not self.chunks
-
-    is_eof = at_eof
 
     def set_exception(self, error: BaseException) -> None:
         raise AssertionError(error)
