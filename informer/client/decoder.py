@@ -56,7 +56,7 @@ class ItemDecoder:
         if head is not None and len(raw) <= self.max_object_bytes and (raw.isascii() or not raw_json.text_problem(raw)):
             name, namespace = head.name, head.namespace
             if name and "/" not in name and "/" not in namespace:
-                if head.managed_fields and not self.managed_fields:
+                if not self.managed_fields and head.managed_fields:
                     raw = metadata.without_managed_fields(raw, head)
                 return Item(
                     f"{namespace}/{name}" if namespace else name,

@@ -29,6 +29,8 @@ _LOOKAHEAD = 512 << 10
 """How far the next item is looked for, unless larger ones have come."""
 _CUTS = 8
 """How many cuts are tried: a list inside an item may look like the outer one, such as `volumeClaimTemplates`."""
+_NEAR = 200
+"""Bytes by which the sizes of two replicas may differ."""
 _SCANNED_AT_ONCE = 2 << 10
 _SPACE = b" \t\r\n"
 _ITEMS = re.compile(rb'"items"\s*:\s*\[')
@@ -127,30 +129,40 @@ class ListReader:
 
     async def _read_alike(self, seam: bytes, gap: int, lookahead: int) -> None:
         """Take items as long as they are good and end at the first byte of a `seam`, with `gap` bytes between them."""
-        buffer, decode, time_slice = self._buffer, self._decoder.decode_fast, self._time_slice
-        start = cuts = 0
+        buffer, decode, on_item, time_slice = self._buffer, self._decoder.decode_fast, self._on_item, self._time_slice
+        # The next item begins with `buffer + data[start:]`. To pass all bytes through the buffer took 12,000 instructions a pod.
+        data = bytes(buffer)
+        buffer.clear()
+        start = end = cuts = size = 0
         while cuts < _CUTS:
             if time_slice.expired():
                 await time_slice.yield_to_loop()
-            end = buffer.find(seam, start) + 1
-            if not end and self._ended:  # the last item, which the list's bracket follows
-                end, gap = buffer.rfind(b"}]", start) + 1, 0
-            if not end:
-                start = max(start, len(buffer) - len(seam))
-                if len(buffer) > lookahead or self._ended:
-                    return
-                if not await self._more():
-                    start = 0
-            elif (item := decode(memoryview(buffer)[:end].tobytes())) is None:
-                start, cuts = end, cuts + 1
-            else:
-                del buffer[: end + gap]
-                start = cuts = 0
+            # Neighbours are mostly replicas of about one size. To look there first spares 2 µs of a pod.
+            near = size > _NEAR and data.find(seam, start + size - _NEAR, start + size + _NEAR) + 1
+            if end := near or data.find(seam, end) + 1:
+                raw = b"".join((buffer, data[start:end])) if buffer else data[start:end]
+                if (item := decode(raw)) is None:
+                    end, cuts, size = start if near else end, cuts + 1, 0
+                    continue
+                buffer.clear()
+                start, cuts, size = end + gap, 0, len(raw)
                 self._count += 1
-                self.last_item = item.object.raw
-                self._on_item(item)
+                self.last_item = raw
+                on_item(item)
+                continue
+            buffer += data[start:]
+            if len(buffer) > lookahead or not (data := await self._next()):
+                return
+            start, size, overlap = 0, 0, len(seam) - 1
+            if seam in buffer[-overlap:] + data[:overlap]:
+                data = bytes(buffer[-overlap:]) + data
+                del buffer[-overlap:]
+        buffer += data[start:]
 
     async def _end_of_item(self) -> int:
+        # The last item has no seam, but the list's bracket follows it.
+        if self._ended and (end := self._buffer.rfind(b"}]") + 1) and self._decoder.decode_fast(self._copy(end)):
+            return end
         scanner = brackets.Scanner()
         while True:
             until = scanner.at + _SCANNED_AT_ONCE
@@ -176,11 +188,15 @@ class ListReader:
             _log.error("%s: unidentifiable item at index %d: it has no usable key", self._decoder.resource, index)
         self._unidentifiable += 1
 
+    async def _next(self) -> bytes:
+        """Return the next bytes, and none at the end of the answer."""
+        data = b"" if self._ended else await self._read()
+        self._ended = not data
+        return data
+
     async def _more(self) -> bool:
-        """Read on; False at the end of the answer."""
-        if not self._ended:
-            self._buffer += (chunk := await self._read())
-            self._ended = not chunk
+        """Read on, into the buffer; False at the end of the answer."""
+        self._buffer += await self._next()
         return not self._ended
 
     def _copy(self, end: int) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Iterator
 from itertools import accumulate
 
@@ -20,6 +21,7 @@ _IN_STRING = re.compile(_REST_OF_STRING, re.DOTALL)
 _IN_BRACKETS = re.compile(rb'(?:[^"{}\[\]]++|"%b")*+' % _REST_OF_STRING, re.DOTALL)
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
 _BRACE = ord("{")
+_NO_BRACE_OR_QUOTE = bytes(byte for byte in range(256) if byte not in b'{}"\\')
 _STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")  # 1 and -1
 _NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'{[]}"')
 
@@ -65,18 +67,15 @@ class Scanner:
             self.at += 1
 
 
-def deeper_than(limit: int, text: bytes) -> bool:
-    """True when more than `limit` brackets are open at some place."""
+def deeper_than(limit: int, text: bytes, most_objects: int = sys.maxsize) -> bool:
+    """True when more than `limit` brackets are open at some place, of which no more than `most_objects` can be braces."""
     # Most texts have fewer than that in all. `replace` finds that out for a pod in 2 µs, `count` in 9.
     left = limit - len(text) + len(text.replace(b"[", b""))
-    if left >= 0 and _BRACE not in text.replace(b"{", b" ", left):
+    if left >= most_objects or (left >= 0 and _BRACE not in text.replace(b"{", b" ", left)):
         return False
     # Most braces of the others are empty, as in managedFields, or belong to JSON inside a string.
-    left -= len(text) - len(text.replace(b"{", b""))
-    for harmless in (b"{}", b"{\\"):
-        left += text.count(harmless)
-        if left > 0:
-            return False
+    if text.translate(None, _NO_BRACE_OR_QUOTE).count(b'{"') < left:
+        return False
     steps = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
     outside_strings = b"".join(steps.split(b'"')[::2])
     return max(accumulate(memoryview(outside_strings).cast("b")), default=0) > limit

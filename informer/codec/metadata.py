@@ -137,7 +137,10 @@ def read_head(raw: bytes) -> Head | None:
         labels = read_labels(bytes(meta.labels)) if meta.labels else _NO_LABELS
     except DECODE_ERRORS:
         return None
-    if brackets.deeper_than(MAX_DEPTH, raw):
+    # An object around another takes five bytes, `{"":}`, and two are around the managedFields. Counting takes 9,000 instructions.
+    inside = len(meta.managed_fields)
+    outside = len(raw) - inside
+    if brackets.deeper_than(MAX_DEPTH, raw, 3 + (max(outside, inside)) // 5):
         return None
     return Head(meta.name, meta.namespace, meta.uid, meta.resource_version, labels, meta.managed_fields)
 

@@ -7,6 +7,7 @@ check in members it skips (UTF-8), or refuses for the whole page (`NaN`, lone su
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -121,7 +122,7 @@ def split_event(line: bytes) -> tuple[str, Raw | memoryview]:
 
 
 # How the API server begins the events that are nearly all of a stream.
-_USUAL = (b'{"type":"MODIFIED","object":{', b'{"type":"ADDED","object":{')
+_USUAL = re.compile(rb'\{"type":"(?:MODIFIED|ADDED)","object":(\{.*\})\}', re.DOTALL).fullmatch
 
 
 def split_event_fast(data: bytes, start: int, end: int) -> bytes | None:
@@ -130,11 +131,8 @@ def split_event_fast(data: bytes, start: int, end: int) -> bytes | None:
     Cut out by its place, which spares a pass over the bytes. It is the object if it decodes as one JSON text, which its reader finds
     out anyway; if it does not, `split_event` tells what the line is.
     """
-    if data.endswith(b"}}", start, end):
-        for opening in _USUAL:
-            if data.startswith(opening, start, end):
-                return data[start + len(opening) - 1 : end - 1]
-    return None
+    found = _USUAL(data, start, end)  # `.*` goes to the end in one step
+    return found and found[1]
 
 
 def text_problem(raw: bytes) -> str | None:

@@ -233,6 +233,30 @@ def test_the_limit_of_nesting(opening: bytes, closing: bytes, depth: int) -> Non
         assert item.object.to_dict()["spec"]
 
 
+@pytest.mark.parametrize("lists", [0, 1, 400])
+@pytest.mark.parametrize("beyond", [0, 1])
+@pytest.mark.parametrize(
+    ("form", "around"),
+    [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
+)
+def test_the_shortest_deep_object(form: bytes, around: int, beyond: int, lists: int) -> None:
+    """When an object is as short as its depth allows, inside its managed fields or beside them, the limit should be exact."""
+    objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
+    deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
+    assert isinstance(DECODER.decode(form % deep), Withheld if beyond else Item)
+
+
+@given(st.lists(st.tuples(st.integers(0, 700), st.booleans()), min_size=3, max_size=30), st.integers(1, 9_000))
+def test_neighbours_of_any_size(shapes: list[tuple[int, bool]], size: int) -> None:
+    """When two small items end where a large one would, or a list inside one does, each should still come alone and whole."""
+    items = [
+        builtin(f"{at}", a="x" * filler, **(NESTED if nested else {})) for at, (filler, nested) in enumerate(shapes)
+    ]
+    with mock.patch.object(brackets, "Scanner", wraps=brackets.Scanner) as scanner:
+        assert [item.object.raw for item in read(body(*items), size).items] == items
+    assert scanner.call_count == 0
+
+
 @pytest.mark.parametrize("spaces", [(",", ":"), (", ", ": ")], ids=["compact", "spaces"])
 @pytest.mark.parametrize("first", ["a", "metadata", "z"])
 @given(st.permutations(["name", "managedFields", "labels", "annotations", "uid"]), st.booleans())
