@@ -28,7 +28,7 @@ async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts, *, pat
         last = FIRST_VERSION + objects
         for rate, events in bursts:
             last += events
-            span = await begin()
+            span = await begin(turns=False)
             bring_updates(go, rate, events)
             _keep(connection, kept, b'"resourceVersion":"%d"' % last)
             result[f"{rate}"] = span.costs(events)

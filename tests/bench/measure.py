@@ -66,14 +66,18 @@ class Loop(asyncio.SelectorEventLoop):
 
     Attributes:
         longest: CPU seconds. How late a timer comes would also count the time in which other programs had the processor.
+        timed: False for events, where a system call in each turn would weigh, and the peers make none.
     """
 
+    timed = True
     longest = 0.0
     _ended = 0.0
 
     def _run_once(self) -> None:
         super()._run_once()  # type: ignore[misc]  # private, and the one place where a turn can be measured
-        now = time.thread_time()  # once for each turn: a system call, which the peers do not pay
+        if not self.timed:
+            return
+        now = time.thread_time()
         if now - self._ended > self.longest:
             self.longest = now - self._ended
         self._ended = now
@@ -82,10 +86,10 @@ class Loop(asyncio.SelectorEventLoop):
 class Span:
     """The costs of one part of a run, from its creation on; see `begin`."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, turns: bool = True) -> None:
         self._loop = asyncio.get_running_loop()
         if isinstance(self._loop, Loop):
-            self._loop.longest = 0.0
+            self._loop.longest, self._loop.timed = 0.0, turns
         self._instructions = 0
         if COUNTING in os.environ:  # to ask costs some as well, which are not the program's
             before = instructions()
@@ -102,18 +106,17 @@ class Span:
             "seconds": seconds,
             "resident": (held - self._resident) / count,
             "peak": (most - self._resident) / count,
-            "turn_ms": getattr(self._loop, "longest", 0.0) * 1e3,
-        }
+        } | ({"turn_ms": self._loop.longest * 1e3} if isinstance(self._loop, Loop) and self._loop.timed else {})
 
 
-async def begin() -> Span:
+async def begin(*, turns: bool = True) -> Span:
     """Start to measure, in a turn of the loop that has done nothing else."""
     gc.collect()
     if COUNTING in os.environ:
         gc.freeze()  # or a pass over all imported modules falls into one run and not into the next
     forget_peak()
     await asyncio.sleep(0)
-    return Span()
+    return Span(turns=turns)
 
 
 def bring_updates(go: str, rate: int, count: int) -> None:

@@ -39,7 +39,7 @@ async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dic
     for rate, events in bursts:
         last += events
         caught_up.clear()
-        span = await begin()
+        span = await begin(turns=False)
         await asyncio.to_thread(bring_updates, go, rate, events)
         await asyncio.to_thread(caught_up.wait)
         result[f"{rate}"] = span.costs(events)

@@ -215,7 +215,7 @@ async def measure(
             for rate, events in bursts:
                 times, caught_up = {}, loop.create_future()
                 await asyncio.sleep(0.1)  # a turn of its own for the span, and the watch is open
-                span = await begin()
+                span = await begin(turns=False)
                 await asyncio.to_thread(bring_updates, go, rate, events)
                 await caught_up
                 result[f"{rate}"] = {**span.costs(events), "handled": times}

@@ -33,7 +33,7 @@ async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dic
             stream = watching.stream(pods.list_pod_for_all_namespaces, resource_version=version)
             for rate, events in bursts:
                 await asyncio.to_thread(bring_updates, go, rate, events)
-                span = await begin()
+                span = await begin(turns=False)
                 for _ in range(events):
                     pod = (await anext(stream))["object"]
                     kept[f"{pod.metadata.namespace}/{pod.metadata.name}"] = pod
