@@ -21,10 +21,21 @@ _log = logging.getLogger("informer.handlers")
 T = TypeVar("T")
 
 # Well under the 5 ms that are promised, since the item at the end of a slice is still finished.
-_SECONDS = 0.0025
+_SECONDS = 0.002
+_COMMON_SECONDS = 0.0015
 
 # On each loop the slices whose tasks are waiting in `yield_to_loop`.
 _waiting: WeakKeyDictionary[asyncio.AbstractEventLoop, set[TimeSlice]] = WeakKeyDictionary()
+_common_end = -math.inf
+
+
+def begin_common_slice() -> None:
+    """Let no slice expire for a moment: a batch is about to wake some tasks.
+
+    Their own slices ran out while they waited, so each would yield after a few items, for 7 % of what an event costs.
+    """
+    global _common_end  # noqa: PLW0603 - not by loop: to look that up would cost much of the gain
+    _common_end = time.perf_counter() + _COMMON_SECONDS
 
 
 @define(eq=False)
@@ -55,7 +66,7 @@ class TimeSlice:
         if self._left > 0:
             return False
         self._left = self.every
-        return self.clock() >= self._end
+        return self.clock() >= self._end and time.perf_counter() >= _common_end
 
     async def yield_to_loop(self) -> None:
         """Let the other tasks run, then begin a new slice.

@@ -19,6 +19,7 @@ from attrs import evolve
 from informer import activity, timeouts
 from informer.client import credentials, transport
 from informer.client.api_client import find_api_client
+from informer.client.body import Body
 from informer.client.decoder import ItemDecoder
 from informer.client.list_reader import ListReader
 from informer.client.selection import KindFilter, Selection
@@ -157,7 +158,7 @@ class ApiListerWatcher:
             on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
         async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
-            body = transport.Body(response, f"list {self._resource}", seconds=options.request_timeout, since=began)
+            body = Body(response, f"list {self._resource}", seconds=options.request_timeout, since=began)
             reader = ListReader(body.read, self._decoder, on_item)
             page = await reader.read()
         self._kinds.on_list(reader.kind, reader.last_item)

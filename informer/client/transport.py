@@ -1,4 +1,4 @@
-"""One GET at a time over the caller's `ApiClient`: checked status, our own deadlines, lines of any length, errors as ApiError.
+"""One GET at a time over the caller's `ApiClient`: checked status, our own deadlines, errors as ApiError.
 
 aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `ApiClient` has paid already.
 """
@@ -6,39 +6,23 @@ aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `Ap
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import socket
-import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from email.utils import parsedate_to_datetime
 from typing import Any
 
 from informer import timeouts
-from informer.client import api_client
+from informer.client import api_client, read_buffer
 from informer.client.redirects import RedirectedError
 from informer.codec import raw_json
-from informer.errors import AnswerTooLargeError, ApiError, ItemTooLargeError
+from informer.errors import ApiError
 
 ERROR_BYTES = 64 << 10
 """How much of an error body is read."""
 _MESSAGE_CHARACTERS = 1000
-# Bytes of a stream taken at a time. All that has arrived may be megabytes, which to copy would hold the loop.
-_BATCH = 256 << 10
 _REASON_CHARACTERS = 100
-PAGE_BYTES = 256 << 20
-"""How large one answer to a LIST may be, so that one without an end cannot fill memory."""
-
-BUSY_RATE = 200
-"""Events a second from which a watch is read in batches."""
-BUSY_DELAY = 0.018
-"""Seconds for which a batch is collected."""
-BUSY_BYTES = 256 << 10
-"""A batch of this size is read at once."""
-_BUSY_EVENTS = 5  # the rate is taken over at least so many: the few writes of one reconciliation are no busy stream
-# Linux wakes a waiting reader when the mark is lowered, since 4.18. Elsewhere events might wait for the next one.
-_HAS_LOW_WATER_MARK = sys.platform == "linux" and [*map(int, re.findall(r"\d+", os.uname().release))] >= [4, 18]
 
 
 @contextmanager
@@ -112,49 +96,8 @@ async def get(
         if response.content.at_eof():
             response.release()
         else:
-            # If all has arrived, the connection is back in the pool already, and would keep the unread rest there.
-            if response.content.is_eof() and response.content.exception() is None:
-                response.content.read_nowait(-1)
+            read_buffer.drop_unread(response)
             response.close()
-
-
-class Body:
-    """The body of a response, a part at a time.
-
-    Args:
-        response: from `get`.
-        what: names the request in errors.
-        seconds: how long the server may take in all. The reader's time between two parts does not count.
-        since: the loop's time of the request.
-    """
-
-    def __init__(self, response: Any, what: str, *, seconds: float, since: float) -> None:
-        self._content = response.content
-        self._what = what
-        self._seconds = seconds
-        self._clock = asyncio.get_running_loop().time
-        self._waited = self._clock() - since
-        self._size = 0
-
-    async def read(self) -> bytes:
-        """Return the next bytes, and none at the end.
-
-        Raises:
-            AnswerTooLargeError: more than `PAGE_BYTES` in all.
-            ApiError: the connection broke, or the time is over.
-        """
-        with errors_as_api_error(self._what, self._seconds):
-            chunk: bytes = self._content.read_nowait(_BATCH)
-            if not chunk:
-                began = self._clock()
-                async with asyncio.timeout(self._seconds - self._waited):
-                    chunk = await self._content.read(_BATCH)
-                self._waited += self._clock() - began
-        self._size += len(chunk)
-        if self._size > PAGE_BYTES:
-            message = f"{self._what}: the answer is larger than {PAGE_BYTES} bytes; smaller ones bring the same objects"
-            raise AnswerTooLargeError(message, reason="AnswerTooLarge")
-        return chunk
 
 
 @contextmanager
@@ -171,125 +114,6 @@ def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
         yield
     finally:
         timer.cancel()
-
-
-class Batching:
-    """Has the kernel collect the events of a busy stream: to wake up for each one costs more than the event itself.
-
-    A socket with a low-water mark is readable once that much has arrived, or the connection has ended. So a burst is read at
-    full speed, and the server never waits for us. With `pause_reading` it would, and over TLS each event would still wake the loop.
-    """
-
-    def __init__(self, response: Any) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._transport = _transport_of(response) if _HAS_LOW_WATER_MARK else None
-        self._events, self._since = 0, self._loop.time()
-        self._collecting = False
-
-    def note(self, events: int) -> None:
-        """Note that so many events have come in all; if the latest came fast, collect the next for `BUSY_DELAY`."""
-        count = events - self._events
-        if count < _BUSY_EVENTS or self._collecting:
-            return
-        now = self._loop.time()
-        if count >= BUSY_RATE * (now - self._since):
-            self._wake_at(BUSY_BYTES)
-            # Never cancelled: the connection may serve another request by then.
-            self._loop.call_later(BUSY_DELAY, self._wake_at, 1)
-        self._events, self._since = events, now
-
-    def _wake_at(self, size: int) -> None:
-        self._collecting = size > 1
-        if (sock := _socket_of(self._transport)) is not None:
-            with suppress(OSError):  # the connection may be gone already
-                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
-
-
-class Lines:
-    """The lines of a response, split at byte 0x0A only (U+2028 inside a string is no line break), in linear time.
-
-    while await lines.more():
-        for data, start, end in lines:
-            ...
-
-    Attributes:
-        fragment: what stood after the last line break when the stream ended.
-        delivered: how many lines have been handed out.
-    """
-
-    def __init__(self, response: Any, max_bytes: int, what: str) -> None:
-        self._content = response.content
-        self._max = max_bytes
-        self._what = what
-        self._parts: list[bytes] = []
-        self._size = 0
-        self._data = b""
-        self._at = 0
-        self.delivered = 0
-
-    @property
-    def fragment(self) -> bytes:
-        """The bytes after the last complete line."""
-        return b"".join((*self._parts, self._data[self._at :]))
-
-    async def more(self) -> bool:
-        """Read until there is a whole line; False at the end of the stream.
-
-        The beginning of a line is set aside, so that it is looked at once only, however long it gets.
-        """
-        while self._data.find(b"\n", self._at) < 0:
-            if part := self._data[self._at :]:
-                self._parts.append(part)
-                self._size += len(part)
-            self._data, self._at = b"", 0
-            if self._size > self._max:
-                raise self._too_large(self.fragment)
-            self._data = await self._read()
-            if not self._data:
-                return False
-        return True
-
-    def __iter__(self) -> Iterator[tuple[bytes, int, int]]:
-        """The whole lines that are there, each by its place: a line is `data[start:end]`, which most readers need not copy."""
-        # Not `split`: at a single byte it looks at each byte by itself, which takes 4 µs for a line of 5 kB.
-        while (end := self._data.find(b"\n", self._at)) >= 0:
-            data, start = self._data, self._at
-            self._at = end + 1
-            if self._parts:
-                data = b"".join((*self._parts, data[start:end]))
-                start, end = 0, len(data)
-                self._parts, self._size = [], 0
-            if end - start > self._max:
-                raise self._too_large(data[start:end])
-            # Servers and proxies send empty lines to keep a stream alive.
-            if end - start > 1 or data[start:end] not in (b"", b"\r"):
-                self.delivered += 1
-                yield data, start, end
-
-    async def rest(self, line: bytes) -> bytes:
-        """The line just handed out and what follows it, bounded in size and time: for a body that holds no events."""
-        body = bytearray(b"\n".join((line, self.fragment)))
-        try:
-            async with asyncio.timeout(timeouts.ERROR_BODY):
-                while len(body) < ERROR_BYTES and (chunk := await self._read()):
-                    body += chunk
-        except (TimeoutError, ApiError):
-            pass  # what came before may say enough
-        return bytes(body[:ERROR_BYTES])
-
-    async def _read(self) -> bytes:
-        try:
-            chunk: bytes = await self._content.read(_BATCH)
-        except Exception:
-            with errors_as_api_error(self._what, 0):  # entered only now: around each read it cost 10,000 instructions
-                raise
-        return chunk
-
-    def _too_large(self, line: bytes) -> ItemTooLargeError:
-        # Inside `metadata`: any other name may be a value, such as one of a Secret. A quote in a string comes escaped.
-        found = re.search(rb'"metadata":\{(?:"[^"\\{}]*":"[^"\\{}]*",)*"name":"([^"\\]{1,253})"', line[:ERROR_BYTES])
-        name = f" (an object named {found[1].decode('utf-8', 'replace')!r})" if found else ""
-        return ItemTooLargeError(f"{self._what}: a line of more than {self._max} bytes{name}; raise max_object_bytes")
 
 
 def status_error(
@@ -375,17 +199,19 @@ async def _read_some(response: Any) -> bytes:
     return bytes(body[:ERROR_BYTES])
 
 
-def _transport_of(response: Any) -> Any:
+def transport_of(response: Any) -> Any:
+    """The asyncio transport of an answer; None once it has given up its connection."""
     return None if response.connection is None else response.connection.transport
 
 
-def _socket_of(transport: Any) -> Any:
+def socket_of(transport: Any) -> Any:
+    """The socket of a transport; None once it is closing."""
     return None if transport is None or transport.is_closing() else transport.get_extra_info("socket")
 
 
 def _keep_alive(response: Any) -> None:
     """Let the kernel notice a peer that vanished (half-open connections behind proxies, kubernetes#65012)."""
-    sock = _socket_of(_transport_of(response))
+    sock = socket_of(transport_of(response))
     if sock is None:
         return
     with suppress(OSError):  # the connection may be gone already, or be no TCP

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
@@ -9,6 +10,8 @@ from typing import Any
 
 from informer._aio import TimeSlice
 from informer.client import decoder, transport
+from informer.client.batching import Batching
+from informer.client.body import Lines
 from informer.client.decoder import ItemDecoder, has_usable_key
 from informer.client.selection import KindFilter, Selection
 from informer.codec import metadata, raw_json
@@ -31,15 +34,16 @@ class WatchReader:
         self._kinds = kinds
         self._resource = item_decoder.resource
         self._what = f"watch {self._resource}"
-        self._lines = transport.Lines(response, item_decoder.max_object_bytes, self._what)
+        self._lines = Lines(response, item_decoder.max_object_bytes, self._what)
 
     async def events(self, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
         """Yield the events that were asked for, and call `on_activity` after any have arrived."""
         lines, kinds, decode_fast = self._lines, self._kinds, self._decoder.decode_fast
         selection = self._selection if self._selection.restricts else None
-        shard, batching, time_slice = self._selection.shard, transport.Batching(self._response), TimeSlice()
+        shard, batching, time_slice = self._selection.shard, Batching(self._response), TimeSlice()
+        clock = asyncio.get_running_loop().time
         while await lines.more():
-            before, handed_on = lines.delivered, False
+            before, arrived, handed_on = lines.delivered, clock(), False
             for data, start, end in lines:
                 if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):
                     continue
@@ -56,7 +60,7 @@ class WatchReader:
                     yield event
             if lines.delivered > before:  # empty lines may be a proxy's own
                 on_activity()
-            batching.note(lines.delivered)
+            batching.note(lines.delivered, arrived)
             if not handed_on and time_slice.expired():  # else the caller has time slices of its own
                 await time_slice.yield_to_loop()
         rest = lines.fragment

@@ -1,182 +1,23 @@
-"""`informer.client.transport`: one GET over the caller's client, bounded in time, and lines of any length."""
+"""`informer.client.transport`: one GET over the caller's client, bounded in time."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import socket
-import tracemalloc
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from informer import ApiListerWatcher, ListOptions, WatchOptions
 from informer.client import transport
-from informer.errors import ApiError, ItemTooLargeError
+from informer.errors import ApiError
 from informer.testing import End, FakeApiServer, faults, match
-from informer.testing.virtual import run
+from tests.client.test_body import each, lines_of
 from tests.support import WIDGETS
 
 PATH = WIDGETS.path()
 WHAT = "list widgets"
-
-
-class Content:
-    """The reading side of a response: chunks, then perhaps an error, then the end."""
-
-    def __init__(self, chunks: Sequence[bytes], error: BaseException | None = None) -> None:
-        self.chunks = [chunk for chunk in chunks if chunk]
-        self.error = error
-
-    async def readany(self) -> bytes:
-        await asyncio.sleep(0)
-        if self.chunks:
-            return self.chunks.pop(0)
-        if self.error is not None:
-            raise self.error
-        return b""
-
-    async def read(self, _: int) -> bytes:
-        return await self.readany()
-
-
-class Response:
-    def __init__(self, *chunks: bytes, error: BaseException | None = None) -> None:
-        self.content = Content(chunks, error)
-
-
-def lines_of(response: Any, limit: int = 1 << 20) -> transport.Lines:
-    return transport.Lines(response, limit, "watch widgets")
-
-
-async def each(reader: transport.Lines) -> AsyncIterator[bytes]:
-    while await reader.more():
-        for data, start, end in reader:
-            yield data[start:end]
-
-
-def cut(data: bytes, sizes: Sequence[int]) -> list[bytes]:
-    chunks, at = [], 0
-    for size in sizes:
-        chunks.append(data[at : at + size])
-        at += size
-    return [*chunks, data[at:]]
-
-
-# ---------------------------------------------------------------------- lines
-
-LINE = st.binary(max_size=12).map(lambda line: line.replace(b"\n", b"")) | st.sampled_from(
-    ["日本語 – ünï".encode(), "a\u2028b\u0085c".encode(), b"\r", b"", b"x\ry", b"\x0b\x0c\x1c"]
-)
-
-
-@given(st.lists(LINE, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40))
-def test_any_chunks(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
-    """When any lines come in any chunks, they should be those lines, split at 0x0A only, and the torn rest set apart."""
-    data = b"".join(line + b"\n" for line in lines) + rest
-    reader = lines_of(Response(*cut(data, sizes)))
-
-    async def main() -> list[bytes]:
-        return [line async for line in each(reader)]
-
-    kept = [line for line in lines if line not in (b"", b"\r")]
-    assert run(main()) == kept
-    assert reader.fragment == rest
-    assert reader.delivered == len(kept)
-
-
-@given(st.lists(LINE, min_size=1, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40), st.data())
-def test_any_rest(lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject) -> None:
-    """When a line turns out to be no event, it and all that follows should come as one body."""
-    lines = [line for line in lines if line not in (b"", b"\r")] or [b"x"]
-    at = data.draw(st.integers(0, len(lines) - 1))
-    body = b"".join(line + b"\n" for line in lines) + torn
-    reader = lines_of(Response(*cut(body, sizes)))
-
-    async def main() -> bytes:
-        async for line in each(reader):
-            if reader.delivered == at + 1:
-                return await reader.rest(line)
-        raise AssertionError
-
-    assert run(main()) == b"\n".join([*lines[at:], torn])
-
-
-async def test_rest_is_bounded() -> None:
-    """When a body that holds no events never ends, its beginning should be enough."""
-    reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
-    async for line in each(reader):
-        assert await reader.rest(line) == (b"<html>\n" + b"x" * 100_000)[: transport.ERROR_BYTES]
-        break
-    for error in (ApiError("reset"), ConnectionResetError("reset")):
-        reader = lines_of(Response(b"{\n", b' "kind": "Status"}', error=error))
-        async for line in each(reader):
-            assert await reader.rest(line) == b'{\n "kind": "Status"}'
-            break
-
-
-async def test_a_line_in_small_chunks() -> None:
-    """When a line of 3 MiB comes in small chunks, each should be looked at once, or it takes seconds."""
-    data = b"x" * (3 << 20) + b"\n"
-    chunks = cut(data, [1024] * 3072)[::-1]
-
-    class Fast:
-        async def read(self, _: int) -> bytes:
-            assert len(reader._data) <= 1024
-            return chunks.pop() if chunks else b""
-
-    response = Response()
-    response.content = Fast()  # type: ignore[assignment]
-    reader = lines_of(response, 4 << 20)
-    assert [len(line) async for line in each(reader)] == [3 << 20]
-
-
-@pytest.mark.parametrize(
-    ("chunks", "named"),
-    [
-        ([b'{"type":"ADDED","object":{"metadata":{"name":"big-one"},"x":"', *[b"x" * 500] * 50], "big-one"),
-        ([b"x" * 2001 + b"\n"], ""),
-        ([b"ok\n" + b"y" * 1500, b"y" * 501], ""),
-        ([b"ok\n" + b'{"metadata":{"name":"z"}' + b"y" * 2000 + b"\nok\n"], "z"),
-    ],
-    ids=["growing", "in one chunk", "after another line", "between lines"],
-)
-async def test_too_large(chunks: list[bytes], named: str) -> None:
-    """When a line is larger than allowed, it should be an error with the name where known, before all of it is in memory."""
-    response = Response(*chunks)
-    with pytest.raises(ItemTooLargeError, match="a line of more than 2000 bytes.*raise max_object_bytes") as caught:
-        async for line in each(lines_of(response, 2000)):
-            assert line == b"ok"
-    assert named in str(caught.value)
-    assert ("an object named" in str(caught.value)) == bool(named)
-
-
-async def test_endless_line() -> None:
-    """When a line never ends, memory should stay near the limit."""
-    chunk = b"x" * 65536
-
-    class Endless:
-        async def read(self, _: int) -> bytes:
-            return bytes(chunk)
-
-    response = Response()
-    response.content = Endless()  # type: ignore[assignment]
-    tracemalloc.start()
-    try:
-        with pytest.raises(ItemTooLargeError):
-            async for _ in each(lines_of(response, 8 << 20)):
-                pass
-        assert tracemalloc.get_traced_memory()[1] < 20 << 20
-    finally:
-        tracemalloc.stop()
-
-
-async def test_lines_are_limited_to_exactly_the_limit() -> None:
-    """When a line is exactly as large as allowed, it should come."""
-    assert [len(x) async for x in each(lines_of(Response(b"x" * 1999, b"x\n", b"y" * 2000), 2000))] == [2000]
 
 
 # ---------------------------------------------------------------------- what an answer says
@@ -420,62 +261,3 @@ async def test_an_unread_answer_is_dropped(server: FakeApiServer) -> None:
         async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
             await response.content.wait_eof()
         assert response.content.at_eof()
-
-
-async def test_only_the_servers_time_counts(server: FakeApiServer) -> None:
-    """When a reader is slow, its time should not count against the server's, whose pauses add up."""
-    script = faults.Script(b"a", faults.Wait(104), b"b", faults.Wait(4), b"c", faults.Wait(4), b"d")
-    server.faults.add(match("list"), script)
-    async with (
-        server.api_client() as api,
-        transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response,
-    ):
-        body = transport.Body(response, WHAT, seconds=10, since=asyncio.get_running_loop().time())
-        assert await body.read() == b"a"
-        await asyncio.sleep(100)
-        assert [await body.read(), await body.read()] == [b"b", b"c"]
-        with pytest.raises(ApiError, match="no answer within 10 s"):
-            await body.read()
-
-
-# ---------------------------------------------------------------------- busy streams
-
-
-async def delays(server: FakeApiServer, pauses: Sequence[float], size: int = 10) -> list[float]:
-    """Write an object after each pause, and return how long each took to come out of a watch."""
-    clock, written = asyncio.get_running_loop().time, []
-
-    async def write() -> None:
-        for number, pause in enumerate(pauses):
-            await asyncio.sleep(pause)
-            server.patch(WIDGETS, "a", {"spec": {"number": number, "filler": "x" * size}})
-            written.append(clock())
-
-    async with server.api_client() as api, asyncio.TaskGroup() as tasks:
-        source = ApiListerWatcher(api, WIDGETS)
-        version = (await source.list(ListOptions())).resource_version
-        async with source.watch(WatchOptions(resource_version=version)) as events:
-            tasks.create_task(write())
-            arrived = [clock() for _ in pauses if await anext(events)]
-    return [end - start for start, end in zip(written, arrived, strict=True)]
-
-
-@pytest.mark.parametrize("pauses", [[0.01] * 20, [1, 0.001, 0.001, 0.001] * 6], ids=["steady", "a few at a time"])
-async def test_a_quiet_stream_is_read_at_once(server: FakeApiServer, pauses: list[float]) -> None:
-    """When events come slowly, or only a few together, none should wait."""
-    assert max(await delays(server, pauses)) == 0
-
-
-@pytest.mark.skipif(not transport._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
-async def test_a_busy_stream_is_read_in_batches(server: FakeApiServer) -> None:
-    """When events come fast, they should wait for each other, 20 ms at most, and no longer once the stream is quiet."""
-    *busy, single = await delays(server, [*[0.001] * 100, 0.1])
-    assert sum(delay > 0 for delay in busy) > 80
-    assert max(busy) <= 0.02
-    assert single == 0
-
-
-async def test_a_batch_is_bounded(server: FakeApiServer) -> None:
-    """When a busy stream brings many bytes, they should be read long before the delay is over."""
-    found = await delays(server, [0.001] * 40, size=transport.BUSY_BYTES // 2)
-    assert max(found[:-2]) < 0.005

@@ -19,7 +19,7 @@ from informer import (
     waiting,
 )
 from informer.cache import backoff, reflector_state
-from informer.client import transport
+from informer.client import batching, body
 from informer.codec import raw_json
 from informer.controller import Backoff, LeaderElector, Manager, history
 from informer.degraded import quarantine_log
@@ -85,10 +85,10 @@ EXPECTED: dict[str, dict[str, str]] = {
         "length of a WATCH": f"{OPTIONS.watch_timeout:g} to {2 * OPTIONS.watch_timeout:g} s, at random",
         "all objects are listed again": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
         "one object, one line of a watch": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
-        "one answer to a LIST; beyond it, smaller ones are asked for": f"{transport.PAGE_BYTES // MIB} MiB",
+        "one answer to a LIST; beyond it, smaller ones are asked for": f"{body.PAGE_BYTES // MIB} MiB",
         "nesting of one object; a deeper one is withheld": f"{raw_json.MAX_DEPTH} levels",
-        "a busy watch is read in batches (Linux 4.18 or newer)": f"from {transport.BUSY_RATE} events a second; "
-        f"{transport.BUSY_DELAY * 1e3:g} ms or {transport.BUSY_BYTES >> 10} KiB at most",
+        "a busy watch is read in batches (Linux 4.18 or newer)": f"from {batching.BUSY_RATE} events a second; "
+        f"{batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB at most",
         "the cache calls itself `stale`": f"after {silence():g} s of silence",
         "`on_unhealthy` is called": f"after {OPTIONS.unhealthy_after:g} s without a confirmation",
         "`wait_for_sync` gives up": f"after {waiting._MAX_REFUSALS} refusals in a row "

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+from types import SimpleNamespace
 
 import pytest
 
-from informer._aio import BackgroundTasks, TimeSlice, plain
+from informer._aio import BackgroundTasks, TimeSlice, begin_common_slice, plain
 
 
 async def test_looks_at_the_clock_only_now_and_then():
@@ -48,6 +49,18 @@ def test_first_slice_is_used_up_at_its_first_look():
     """When one piece of sliced work follows another in the same turn, the two should not add up to twice the time."""
     time_slice = TimeSlice(0.004, every=2, clock=lambda: 5.0)
     assert [time_slice.expired(), time_slice.expired()] == [False, True]
+
+
+def test_a_common_slice(monkeypatch):
+    """When a batch wakes tasks whose slices ran out while they waited, they should all go on, for less than one slice."""
+    now = [5.0]
+    monkeypatch.setattr("informer._aio.time", SimpleNamespace(perf_counter=lambda: now[0]))
+    monkeypatch.setattr("informer._aio._common_end", 0.0)
+    slices = [TimeSlice(every=1) for _ in range(3)]
+    begin_common_slice()
+    assert not any(one.expired() for one in slices)
+    now[0] += slices[0].seconds
+    assert all(one.expired() for one in slices)
 
 
 async def test_tasks_on_one_loop_share_the_time():

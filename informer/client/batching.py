@@ -1,0 +1,62 @@
+"""Decides when a watch is busy, and then trades a few milliseconds of delay for half of its CPU time."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import socket
+import sys
+from contextlib import suppress
+from typing import Any
+
+from informer._aio import begin_common_slice
+from informer.client.transport import socket_of, transport_of
+
+BUSY_RATE = 200
+"""Events a second from which a watch is read in batches."""
+BUSY_DELAY = 0.018
+"""Seconds for which a batch is collected."""
+BUSY_BYTES = 256 << 10
+"""A batch of this size is read at once."""
+_BUSY_EVENTS = 5  # the rate is taken over at least so many: the few writes of one reconciliation are no busy stream
+# Linux wakes a waiting reader when the mark is lowered, since 4.18. Elsewhere events might wait for the next one.
+_HAS_LOW_WATER_MARK = sys.platform == "linux" and [*map(int, re.findall(r"\d+", os.uname().release))] >= [4, 18]
+
+
+class Batching:
+    """Has the kernel collect the events of a busy stream: to wake up for each one costs more than the event itself.
+
+    A socket with a low-water mark is readable once that much has arrived, or the connection has ended. So a burst is read at
+    full speed, and the server never waits for us. With `pause_reading` it would, and over TLS each event would still wake the loop.
+    """
+
+    def __init__(self, response: Any) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._transport = transport_of(response) if _HAS_LOW_WATER_MARK else None
+        self._events, self._since = 0, self._loop.time()
+        self._collecting = False
+
+    def note(self, events: int, arrived: float) -> None:
+        """Note that so many events had come in all at that time; if the latest came fast, collect the next.
+
+        `BUSY_DELAY` counts from the arrival, since the next ones have already waited while these were handled.
+        """
+        count = events - self._events
+        if count < _BUSY_EVENTS or self._collecting:
+            return
+        if count >= BUSY_RATE * (arrived - self._since):
+            self._wake_at(BUSY_BYTES)
+            # Never cancelled: the connection may serve another request by then.
+            self._loop.call_at(arrived + BUSY_DELAY, self._end_batch)
+        self._events, self._since = events, arrived
+
+    def _end_batch(self) -> None:
+        self._wake_at(1)
+        begin_common_slice()
+
+    def _wake_at(self, size: int) -> None:
+        self._collecting = size > 1
+        if (sock := socket_of(self._transport)) is not None:
+            with suppress(OSError):  # the connection may be gone already
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
