@@ -12,8 +12,8 @@ from attrs import frozen
 from informer import checks
 from informer.checks.crd_schema import SchemaCheck, as_stored
 from informer.checks.field_checks import FieldCheck
-from informer.cli.discovery import document
 from informer.cli.errors import CommandError, explain, one_line
+from informer.client.discovery import document
 from informer.client.lister_watcher import CallsApi
 from informer.codec import kube_yaml
 from informer.errors import ApiError

@@ -6,8 +6,8 @@ import difflib
 import re
 from collections.abc import Sequence
 
-from informer.cli.discovery import Discovery, Kind
 from informer.cli.errors import CommandError, one_line
+from informer.client.discovery import Discovery, Kind
 from informer.client.lister_watcher import CallsApi
 from informer.resource import Resource
 

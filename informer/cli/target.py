@@ -14,10 +14,10 @@ from attrs import frozen
 from informer.checks.crd_schema import SchemaCheck
 from informer.checks.field_checks import Check
 from informer.cli import checks
-from informer.cli.discovery import document
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.resource_names import resolve
 from informer.client.connection import connect
+from informer.client.discovery import document
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.errors import ApiError
 from informer.resource import Resource, require_namespace

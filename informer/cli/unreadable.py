@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from attrs import Factory, define, evolve, frozen
 
 from informer import storage_errors
-from informer.cli.discovery import Discovery
 from informer.cli.errors import one_line
+from informer.client.discovery import Discovery
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.single_request import request
 from informer.errors import ApiError

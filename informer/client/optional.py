@@ -11,9 +11,9 @@ from typing import Any
 from attrs import evolve
 
 from informer import timeouts
+from informer.client.discovery import document
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.single_request import request
-from informer.codec import raw_json
 from informer.errors import ApiError
 from informer.health import NOT_INSTALLED
 from informer.listerwatcher import Bookmark, Event, ListOptions, OnItem, Page, WatchOptions
@@ -128,23 +128,17 @@ async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
             raise
     versions = ["v1"]
     if resource.group:
-        groups = [group for group in await _discover(api, "/apis", "groups") if group.get("name") == resource.group]
+        listed = _entries(await document(api, "/apis"), "groups")
+        groups = [group for group in listed if group.get("name") == resource.group]
         versions = [str(one.get("version")) for group in groups for one in _entries(group, "versions")]
     root = f"/apis/{resource.group}" if resource.group else "/api"
-    found = {version: await _discover(api, f"{root}/{version}", "resources") for version in versions}
+    found = {version: _entries(await document(api, f"{root}/{version}"), "resources") for version in versions}
     return [version for version, kinds in found.items() if any(kind.get("name") == resource.plural for kind in kinds)]
 
 
-async def _discover(api: CallsApi, path: str, member: str) -> Sequence[Mapping[str, Any]]:
-    body = await request(api, "GET", path, timeout=timeouts.ONE_OBJECT)
-    try:
-        return _entries(raw_json.decode_json(body), member)
-    except ValueError:
-        raise ApiError(f"GET {path}: the answer is not JSON") from None
-
-
-def _entries(document: object, member: str) -> Sequence[Mapping[str, Any]]:
-    entries = (document[member] or []) if isinstance(document, dict) and member in document else None
+def _entries(found: Mapping[str, Any], member: str) -> Sequence[Mapping[str, Any]]:
+    """Stricter than `Discovery`: to read a malformed list as empty would empty the cache."""
+    entries = (found[member] or []) if member in found else None
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise ApiError(f"its discovery has no list of {member}")
     return entries

@@ -12,6 +12,7 @@ from attrs import Factory, frozen
 
 from informer import timeouts
 from informer.cache.reflector_state import is_older
+from informer.client.discovery import Discovery
 from informer.client.lister_watcher import CallsApi
 from informer.client.single_request import request
 from informer.codec import raw_json
@@ -63,7 +64,7 @@ class KindLookup:
     """Knows the kind of each resource; the server is asked where the `Resource` does not say it."""
 
     def __init__(self, api: CallsApi) -> None:
-        self._api = api
+        self._discover = Discovery(api).kinds
         self._found: dict[Resource, str] = {}
         self._resources: dict[tuple[str, str], Resource] = {}
 
@@ -86,22 +87,10 @@ class KindLookup:
         name = (api_version, kind.lower())  # the garbage collector also knows each kind in lower case
         if name not in self._resources:
             group, _, version = api_version.rpartition("/")
-            self._resources |= {(api_version, one.kind.lower()): one for one in await self._discover(group, version)}
+            Resource(group, version, "any")  # refuses an author's text that would lead to another path
+            served = await self._discover(group, version)
+            self._resources |= {(api_version, one.kind.lower()): one.resource() for one in served}
         return self._resources.get(name)
-
-    async def _discover(self, group: str, version: str) -> list[Resource]:
-        path = Resource(group, version, "any").path().rpartition("/")[0]
-        try:
-            found = raw_json.decode_json(await request(self._api, "GET", path, timeout=timeouts.ONE_OBJECT))
-        except ApiError as error:
-            if error.status == 404:
-                return []
-            raise
-        return [
-            Resource(group, version, entry["name"], kind=entry["kind"], namespaced=entry.get("namespaced", True))
-            for entry in (found.get("resources") or [] if isinstance(found, dict) else [])
-            if "/" not in entry["name"]
-        ]
 
 
 @frozen(eq=False)
