@@ -15,8 +15,8 @@ from informer.client.transport import socket_of, transport_of
 
 BUSY_RATE = 200
 """Events a second from which a watch is read in batches."""
-BUSY_DELAY = 0.018
-"""Seconds for which a batch is collected."""
+BUSY_DELAY = 0.017
+"""Seconds for which a batch is collected. A late timer and the reading of the batch add up to 3 ms."""
 BUSY_BYTES = 256 << 10
 """A batch of this size is read at once."""
 _BUSY_EVENTS = 5  # the rate is taken over at least so many: the few writes of one reconciliation are no busy stream
