@@ -9,6 +9,7 @@ from typing import Any
 
 from informer import timeouts
 from informer.client import read_buffer
+from informer.client.batching import Batching
 from informer.client.transport import ERROR_BYTES, errors_as_api_error
 from informer.errors import AnswerTooLargeError, ApiError, ItemTooLargeError
 
@@ -28,15 +29,21 @@ class Body:
         what: names the request in errors.
         seconds: how long the server may take in all. The reader's time between two parts does not count.
         since: the loop's time of the request.
+        expected: its likely size in bytes; 0 if unknown.
+
+    Attributes:
+        size: bytes that were read.
     """
 
-    def __init__(self, response: Any, what: str, *, seconds: float, since: float) -> None:
+    def __init__(self, response: Any, what: str, *, seconds: float, since: float, expected: int = 0) -> None:
         self._content = response.content
         self._what = what
         self._seconds = seconds
         self._clock = asyncio.get_running_loop().time
-        self._waited = self._clock() - since
-        self._size = self._small_pieces = 0
+        self._waited = self._waited_at_first = self._clock() - since
+        self._expected = expected
+        self.size = self._small_pieces = 0
+        self._batching = Batching(response)
         read_buffer.resume_when_empty(response)
         read_buffer.set_size(response, _BATCH, at_most=PAGE_BYTES)
 
@@ -48,18 +55,23 @@ class Body:
             ApiError: the connection broke, or the time is over.
         """
         try:
-            if getattr(self._content, "total_bytes", 0) > self._size:  # there is no wait to limit
+            if getattr(self._content, "total_bytes", 0) > self.size:  # there is no wait to limit
                 chunk = await self._next()
             else:
                 began = self._clock()
+                if self.size > _BATCH and not self._content.at_eof():
+                    writing = self._waited - self._waited_at_first  # a server may think long, and then send all at once
+                    self._batching.collect_list(writing * (self._expected / self.size - 1))
                 async with asyncio.timeout(self._seconds - self._waited):
                     chunk = await self._next()
                 self._waited += self._clock() - began
         except Exception:
             with errors_as_api_error(self._what, self._seconds):
                 raise
-        self._size += len(chunk)
-        if self._size > PAGE_BYTES:
+        if not self.size:
+            self._waited_at_first = self._waited
+        self.size += len(chunk)
+        if self.size > PAGE_BYTES:
             message = f"{self._what}: the answer is larger than {PAGE_BYTES} bytes; smaller ones bring the same objects"
             raise AnswerTooLargeError(message, reason="AnswerTooLarge")
         return chunk

@@ -101,6 +101,7 @@ class ApiListerWatcher:
         self._logged_refresh_error = ""
         self._decoder = ItemDecoder(resource, max_object_bytes, managed_fields)
         self._kinds = KindFilter(resource)
+        self._last_page_bytes = 0
         self._last_listed = 0  # a hash of the last object of the previous page
 
     @property
@@ -158,9 +159,11 @@ class ApiListerWatcher:
             on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
         async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
-            body = Body(response, f"list {self._resource}", seconds=options.request_timeout, since=began)
+            what, expected = f"list {self._resource}", self._last_page_bytes
+            body = Body(response, what, seconds=options.request_timeout, since=began, expected=expected)
             reader = ListReader(body.read, self._decoder, on_item)
             page = await reader.read()
+        self._last_page_bytes = body.size
         self._kinds.on_list(reader.kind, reader.last_item)
         if reader.last_item and hash(reader.last_item) != self._last_listed:
             self._last_listed = hash(reader.last_item)

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 import pytest
 
 from informer import ApiListerWatcher, ListOptions, WatchOptions
-from informer.client import batching
-from informer.testing import FakeApiServer
+from informer.client import batching, transport
+from informer.client.body import Body
+from informer.testing import FakeApiServer, faults, match
 from tests.support import WIDGETS
 
 
@@ -62,3 +63,19 @@ async def test_a_batch_is_bounded() -> None:
 async def test_the_time_for_a_batch_counts_as_delay() -> None:
     """When a batch takes a while to handle, the events that come meanwhile should wait no longer for it."""
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
+
+
+@pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
+@pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
+async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
+    """When a server writes a large page bit by bit, it should be read in fewer steps, and its end wait only if it comes early."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))
+        clock = asyncio.get_running_loop().time
+        async with transport.get(api, WIDGETS.path(), {}, what="list", first_byte=30, headers={}) as response:
+            body, woken = Body(response, "list", seconds=30, since=(began := clock()), expected=1_500_000), set()
+            while await body.read():
+                woken.add(clock() - began)
+    written = parts * 0.001
+    assert len(woken) < parts * 0.6
+    assert written - 1e-6 <= max(woken) <= written + late
