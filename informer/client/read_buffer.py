@@ -10,7 +10,7 @@ from typing import Any
 
 
 def resume_when_empty(response: Any) -> None:
-    """Resume reading only once the buffer is empty. aiohttp 3.14 does so after each event, for 6,000 instructions."""
+    """Resume reading only once the buffer is empty. aiohttp 3.14 does so after each event, for 5,000 instructions."""
     with suppress(AttributeError):
         response.content._low_water_chunks = 2  # noqa: SLF001 - the end of the last chunk always stays
 

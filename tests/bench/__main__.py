@@ -98,9 +98,9 @@ PARTS: dict[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "instructions": _instructions,
     "others": lambda options: _part(OTHERS, options.objects, _bursts(options, RATES[0]), 1),
     "calls": _calls,
-    "large": lambda _: _part(LARGE_OBJECTS, 1_000, [], 1),
-    "many": lambda _: _part(MANY_OBJECTS, 100_000, [], 1),
-    "cluster": lambda options: _part(CLUSTER, options.cluster, [], 1),
+    "large": lambda options: _part(LARGE_OBJECTS, 1_000, [], options.runs),
+    "many": lambda options: _part(MANY_OBJECTS, 100_000, [], options.runs),
+    "cluster": lambda options: _part(CLUSTER, options.cluster, [], options.runs),
 }
 
 

@@ -32,7 +32,7 @@ def document(results: dict[str, Any]) -> str:
         rows = [(row, _large(row, part["objects"])) for part in parts for row in part["rows"]]
         lines += [
             *_table("Large lists", heads, rows),
-            f"One run on the generated server. {_where(parts[-1]['machine'])}",
+            f"Medians of {parts[-1]['runs']} runs on the generated server. {_where(parts[-1]['machine'])}",
             "",
         ]
     return "\n".join(lines)
