@@ -585,11 +585,11 @@ async def test_unauthorized_and_no_new_token(
     async def renew() -> None:
         raise FileNotFoundError("/var/run/token")
 
-    async with server.api_client(token="t1") as api:
+    async with server.api_client(token="the-refused-token") as api:
         with pytest.raises(ApiError, match="401 Unauthorized"):
             await _request(ApiListerWatcher(api, WIDGETS, on_unauthorized=renew), verb)
     assert "on_unauthorized failed" in caplog.text
-    assert "t1" not in caplog.text
+    assert "the-refused-token" not in caplog.text
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
