@@ -1,0 +1,82 @@
+"""What needs no Kubernetes: the programs here are stand-ins."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests import controlplane
+
+pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
+
+_ETCD = """
+import http.server, sys
+if "--version" in sys.argv:
+    sys.exit(print("etcd Version: 3.6.0"))
+port = next(one for one in sys.argv if one.startswith("--listen-client-urls")).rpartition(":")[2]
+class Healthy(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+http.server.HTTPServer(("127.0.0.1", int(port)), Healthy).serve_forever()
+"""
+
+
+@pytest.fixture
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """KUBERNETES_BIN, with an etcd that is healthy and other programs that exit."""
+    directory = tmp_path / "programs"
+    directory.mkdir()
+    for name in ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"):
+        (directory / name).write_text(f"#!{sys.executable}\n" + (_ETCD if name == "etcd" else "exit('unknown flag')"))
+        (directory / name).chmod(0o755)
+    monkeypatch.setenv("KUBERNETES_BIN", str(directory))
+    return directory
+
+
+def test_nothing_installed(tmp_path: Path, programs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a program is missing and micromamba too, it should say in one line what to install."""
+    (programs / "etcd").unlink()
+    (programs / "openssl").symlink_to(shutil.which("openssl"))
+    monkeypatch.setenv("PATH", str(programs))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    with pytest.raises(
+        controlplane.MissingProgramError, match=r"^no control plane: install micromamba, or put etcd on"
+    ):
+        controlplane.find_programs()
+
+
+@pytest.mark.usefixtures("programs")
+def test_a_failed_start(tmp_path: Path) -> None:
+    """When the API server exits, it should show its log and leave no etcd behind."""
+    with pytest.raises(RuntimeError, match="apiserver has exited; its log ends with:\nunknown flag"):
+        controlplane.start(tmp_path)
+    assert (tmp_path / "etcd.pid").exists()
+    assert not controlplane._runs(tmp_path, "etcd")
+
+
+def test_a_killed_owner() -> None:
+    """When the process that has a control plane is killed, it should go too, with its data."""
+    program = """
+import os
+from tests import controlplane
+with controlplane.scratch_directory() as directory:
+    controlplane._spawn(directory, "etcd", "sleep", "120")
+    os.link(directory / "etcd.log", f"{directory}.log")
+    print(directory, flush=True)
+    os.kill(os.getpid(), 9)
+"""
+    # It returns when the last one who has the pipe is gone: the one who cleans up.
+    done = subprocess.run(
+        [sys.executable, "-c", program], cwd=Path(__file__).parents[2], capture_output=True, timeout=60, check=False
+    )
+    directory = Path(os.fsdecode(done.stdout.strip()))
+    runs = controlplane._runs(directory.parent, directory.name)
+    Path(f"{directory}.log").unlink()
+    assert not runs
+    assert not directory.exists()
