@@ -11,9 +11,13 @@ import itertools
 import os
 import shutil
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import nox
+
+sys.path.insert(0, str(Path(__file__).parent))
+from tests import controlplane
 
 nox.needs_version = ">=2025.2.9"
 nox.options.default_venv_backend = "uv|virtualenv"
@@ -43,6 +47,19 @@ def _pytest(session: nox.Session, *arguments: str, env: dict[str, str] | None = 
     # Container images often turn bytecode off; then each process that a test starts compiles its imports again.
     session.env["PYTHONDONTWRITEBYTECODE"] = ""
     session.run("python", "-m", "pytest", *arguments, *session.posargs, env=env)
+
+
+@contextlib.contextmanager
+def _cluster(session: nox.Session) -> Iterator[None]:
+    """Inside, INFORMER_TEST_KUBECONFIGS names a cluster: the user's, else a new control plane."""
+    with contextlib.ExitStack() as stack:
+        if not os.environ.get("INFORMER_TEST_KUBECONFIGS"):
+            session.log("Starting a control plane")
+            try:
+                session.env["INFORMER_TEST_KUBECONFIGS"] = str(stack.enter_context(controlplane.running()))
+            except RuntimeError as error:
+                session.error(str(error))
+        yield
 
 
 @nox.session
@@ -76,22 +93,21 @@ def coverage(session: nox.Session) -> None:
 
 @nox.session
 def real(session: nox.Session) -> None:
-    """The tests against real API servers: INFORMER_TEST_KUBECONFIGS names their kubeconfigs, as PATH names directories."""
-    if not os.environ.get("INFORMER_TEST_KUBECONFIGS"):
-        session.error("INFORMER_TEST_KUBECONFIGS names no kubeconfig; every test would be skipped")
+    """The tests on a control plane of their own, or on the servers whose kubeconfigs INFORMER_TEST_KUBECONFIGS names."""
     _install(session, "tests", "types", "clients")
     # More processes than cores, since these tests mostly wait. By file, since the tests of a file may share a server.
-    _pytest(
-        session, "-m", "real", "--numprocesses=4", "--dist=loadfile", "--override-ini=testpaths=tests/real", *NO_HANGS
-    )
+    parallel = ("--numprocesses=4", "--dist=loadfile")
+    with _cluster(session):
+        _pytest(session, "-m", "real", *parallel, "--override-ini=testpaths=tests/real", *NO_HANGS)
 
 
 @nox.session
 def package(session: nox.Session) -> None:
-    """Install from a wheel, an sdist and a git URL; run the demo and, on the cluster of `real`, the README's operator."""
+    """Install from a wheel, an sdist and a git URL; run the demo and, on a cluster as for `real`, the README's operator."""
     _install(session, "tests")
     session.install(*nox.project.load_toml("pyproject.toml")["build-system"]["requires"])
-    _pytest(session, "tests/real/installed.py")
+    with _cluster(session):
+        _pytest(session, "tests/real/installed.py")
 
 
 @nox.session
@@ -166,7 +182,7 @@ def bench(session: nox.Session) -> None:
     client-go joins in where INFORMER_BENCH_CLIENT_GO names the program built from tests/bench/client-go.
     A whole run ends with drains beside kubectl; `-- drain` runs only those.
     """
-    _install(session)
+    _install(session, "tests")
     with contextlib.suppress(nox.command.CommandFailed):  # a peer; the row is left out without it
         session.install("--group=clients", f"--constraint={NEWEST}")
     if session.posargs[:1] == ["drain"]:

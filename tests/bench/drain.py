@@ -1,6 +1,6 @@
 """`python -m tests.bench.drain [--out docs]`: `eviction.drain` beside `kubectl drain`, on a control plane of its own.
 
-Needs INFORMER_TEST_SHARED, as the tests against real servers do. kubectl is the one that comes with that cluster.
+kubectl is the one that comes with that control plane.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import asyncio
 import json
 import os
 import re
-import subprocess
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -21,9 +20,9 @@ from attrs import frozen
 import eviction
 import informer
 from informer.testing.eviction import BUDGETS
-from tests.real.clusters import Cluster, shared_files
+from tests import controlplane
+from tests.real.clusters import Cluster, cluster_of
 from tests.real.draining import Pool, record
-from tests.real.servers import OwnServer, own_server
 
 READY_AFTER = 2
 WAITING_SECONDS = 60
@@ -159,8 +158,8 @@ async def _drain_fleet(pool: Pool, nodes: list[str], free: list[str], *, closed:
     return found
 
 
-async def measure(server: OwnServer, part: str, nodes: int) -> dict[str, Any]:
-    async with server.cluster() as cluster:
+async def measure(kubeconfig: Path, part: str, nodes: int) -> dict[str, Any]:
+    async with cluster_of(kubeconfig, core=True, package="kubernetes_asyncio") as cluster:
         versions = json.loads(await cluster.kubectl("version", "-o", "json"))
         about = "Kubernetes {serverVersion[gitVersion]}, kubectl {clientVersion[gitVersion]}".format(**versions)
         machine = (
@@ -210,11 +209,10 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
     file, page = out / "performance-drains.json", out / "performance.md"
     results = json.loads(file.read_text()) if file.exists() else {}
     out.mkdir(parents=True, exist_ok=True)
-    program = subprocess.check_output([shared_files() / "realapi" / "realapi", "kubectl"], text=True)
-    os.environ["PATH"] = f"{Path(program.strip()).parent}{os.pathsep}{os.environ['PATH']}"
     for part in parts:
-        with own_server("cluster") as server:
-            results[part] = asyncio.run(measure(server, part, nodes))
+        with controlplane.running() as kubeconfig:
+            os.environ["PATH"] = f"{kubeconfig.parent / 'bin'}{os.pathsep}{os.environ['PATH']}"
+            results[part] = asyncio.run(measure(kubeconfig, part, nodes))
         file.write_text(json.dumps(results, indent=1) + "\n")
     if page.exists():
         block = f"{_BEGIN}\n\n{document(results)}\n{_END}"
@@ -229,7 +227,8 @@ if __name__ == "__main__":
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
     parser.add_argument("--if-possible", action="store_true", help="exit with 0 if no cluster can be started")
     options = parser.parse_args()
-    if not os.environ.get("INFORMER_TEST_SHARED"):
-        why = "INFORMER_TEST_SHARED names no directory with the script that starts a cluster"
+    try:
+        controlplane.find_programs()
+    except controlplane.MissingProgramError as why:
         parser.exit(0 if options.if_possible else 2, f"Drains are not measured: {why}.\n")
     run(options.out, options.part or ["scenes", "fleet"], options.nodes)

@@ -6,6 +6,7 @@ import asyncio
 import fcntl
 import json
 import os
+import re
 import shlex
 import subprocess
 import tempfile
@@ -33,6 +34,8 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 GIVE_UP_SECONDS = 180.0
 """How long a test waits for what takes a second or two. Servers and machines are slow at times, and only a failure waits so long."""
 
+NONE_NAMED = "INFORMER_TEST_KUBECONFIGS names no kubeconfig; `nox -s real` starts a control plane"
+
 _RBAC = "rbac.authorization.k8s.io"
 _ACCOUNTS = Resource("", "v1", "serviceaccounts", kind="ServiceAccount")
 _ROLES = Resource(_RBAC, "v1", "clusterroles", kind="ClusterRole", namespaced=False)
@@ -50,10 +53,10 @@ def kubeconfigs() -> list[Path]:
 
 
 def shared_files() -> Path:
-    """Where the published CRD and the server's start script are; skips the test when nobody says."""
+    """Where the servers of 1.20 and 1.36 and other people's files are; skips the test when nobody says."""
     named = os.environ.get("INFORMER_TEST_SHARED", "")
     if not named:
-        pytest.skip("INFORMER_TEST_SHARED names no directory with the published CRD and the realapi script")
+        pytest.skip("needs a server or a file of ../shared, which INFORMER_TEST_SHARED does not name")
     return Path(named).resolve()
 
 
@@ -139,6 +142,11 @@ class Cluster:
     async def metrics(self) -> str:
         """What the server counts of itself, as Prometheus reads it."""
         return await self._send("GET", "/metrics")
+
+    async def require_streaming_lists(self) -> None:
+        """Skips the test on a server that has them turned off."""
+        if re.search(r'^kubernetes_feature_enabled\{name="WatchList".* 0$', await self.metrics(), re.MULTILINE):
+            pytest.skip("streaming lists need a newer etcd than conda-forge's: put 3.5.13 or later on PATH")
 
     async def _send(self, method: str, path: str, **request: Any) -> str:
         response = await self._admin.call_api(

@@ -1,6 +1,7 @@
 """Fixtures for tests against real API servers: those whose kubeconfigs INFORMER_TEST_KUBECONFIGS names.
 
-Without it every test here is skipped, and says so. A server that is named and does not answer is a failure, not a skip.
+`nox -s real` starts `tests.controlplane` and names it. Without one, every test here is skipped, and says so.
+A server that is named and does not answer is a failure, not a skip.
 
 Every test runs once with each client that a user may bring, unless it is marked `one_client`.
 
@@ -11,7 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import AsyncIterator
+import os
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
@@ -19,9 +21,7 @@ from kubernetes_asyncio.client import ApiException
 
 from informer.cache.backoff import Backoff
 from tests.clients import CLIENTS
-from tests.real.clusters import Cluster, cluster_of, kubeconfigs
-
-_NONE_NAMED = "INFORMER_TEST_KUBECONFIGS names no kubeconfig of a real API server"
+from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -34,7 +34,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         if files:
             metafunc.parametrize("kubeconfig", files, ids=[file.parent.name for file in files])
         else:
-            metafunc.parametrize("kubeconfig", [pytest.param(None, marks=pytest.mark.skip(reason=_NONE_NAMED))])
+            metafunc.parametrize("kubeconfig", [pytest.param(None, marks=pytest.mark.skip(reason=NONE_NAMED))])
     if "package" in metafunc.fixturenames and not metafunc.definition.get_closest_marker("one_client"):
         metafunc.parametrize("package", CLIENTS)
 
@@ -69,7 +69,17 @@ def _find(kind: str, description: str) -> Path:
     for file in kubeconfigs():
         if _kind(file) == kind:
             return file
-    pytest.skip(f"INFORMER_TEST_KUBECONFIGS names no {description}")
+    pytest.skip(f"INFORMER_TEST_KUBECONFIGS names no {description}" if kubeconfigs() else NONE_NAMED)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _kubectl() -> Iterator[None]:
+    """The kubectl of the control plane comes first on PATH."""
+    with pytest.MonkeyPatch.context() as patch:
+        for file in kubeconfigs():
+            if (file.parent / "bin/kubectl").exists():
+                patch.setenv("PATH", str(file.parent / "bin"), prepend=os.pathsep)
+        yield
 
 
 @pytest.fixture(autouse=True)
@@ -93,17 +103,17 @@ def core_kubeconfig() -> Path:
 def realapi_cluster(core_kubeconfig: Path) -> None:
     """Skips the test on a cluster such as kind."""
     if not core_kubeconfig.with_name("kubelet.pid").exists():
-        pytest.skip("needs the simulated nodes or the static tokens of a cluster that the realapi script has started")
+        pytest.skip("needs the simulated nodes or the static tokens of tests.controlplane")
 
 
 @pytest.fixture
 def old_kubeconfig() -> Path:
-    return _find("old", "API server of Kubernetes 1.20")
+    return _find("old", "API server of Kubernetes 1.20, which comes from ../shared")
 
 
 @pytest.fixture
 def crd_kubeconfig() -> Path:
-    return _find("crd", "apiextensions-apiserver")
+    return _find("crd", "apiextensions-apiserver of Kubernetes 1.36, which comes from ../shared")
 
 
 @pytest.fixture

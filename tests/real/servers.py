@@ -6,12 +6,10 @@ import asyncio
 import base64
 import json
 import os
-import random
+import shlex
 import shutil
 import signal
-import socket
 import subprocess
-import tempfile
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -19,10 +17,13 @@ from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
+import pytest
 from attrs import define, evolve, frozen
 
 from informer import ApiListerWatcher, ListOptions, Resource
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster, cluster_of, shared_files
+from tests import controlplane
+from tests.conftest import USER_ENVIRONMENT
+from tests.real.clusters import GIVE_UP_SECONDS, NONE_NAMED, Cluster, cluster_of, kubeconfigs, shared_files
 
 OBJECTS_PER_WRITE = 100
 """etcd takes 128 operations in one transaction."""
@@ -30,9 +31,8 @@ OBJECTS_PER_WRITE = 100
 
 @frozen
 class RealApi:
-    """The start script of one server. `flags`: further ones, for the next start."""
+    """How one server is started. `flags`: further ones, for the next start."""
 
-    script: Path
     directory: Path
     kind: str
     port: int
@@ -41,11 +41,21 @@ class RealApi:
 
     async def compact(self) -> None:
         """Forget every version but the newest, so that old watches and continue tokens get 410."""
-        await self._run("compact")
+        newest = await asyncio.to_thread(self.etcd, "range", {"key": _coded("\0")})
+        await asyncio.to_thread(self.etcd, "compaction", {"revision": newest["header"]["revision"], "physical": True})
 
-    def kill(self, *others: str) -> None:
+    def etcd(self, verb: str, body: dict[str, Any]) -> Any:
+        """The answer to a request of etcd's key-value API."""
+        url = f"http://127.0.0.1:{self.port + 1}/v3/kv/{verb}"
+        with urlopen(url, data=json.dumps(body).encode(), timeout=GIVE_UP_SECONDS) as answer:
+            return json.load(answer)
+
+    def kill(self) -> None:
         """API server and etcd at once, as when the machine dies. Told to stop, they would wait ten seconds for open watches."""
-        for process in (*others, "apiserver", "etcd"):
+        if self.kind == "cluster":
+            controlplane.stop(self.directory, ["apiserver", "etcd"])
+            return
+        for process in ("apiserver", "etcd"):
             file = self.directory / f"{process}.pid"
             if file.exists():
                 with suppress(ProcessLookupError):
@@ -53,11 +63,17 @@ class RealApi:
                 file.unlink()  # the script asks whether the process is there, and nobody may have reaped it yet
 
     async def start(self) -> None:
-        """Start again on the same ports, with the same data. The script gives up after a minute, which may not be enough."""
+        """Start again on the same ports, with the same data."""
+        if self.kind == "cluster":
+            flags = shlex.split(self.flags)
+            await asyncio.to_thread(
+                controlplane.start, self.directory, port=self.port, flags=flags, controllers=self.controllers
+            )
+            return
         try:
-            await self._run("start", self.kind)
-        except AssertionError:
-            await self._run("start", self.kind)
+            await self._run_script()
+        except AssertionError:  # it gives up after a minute, which may not be enough
+            await self._run_script()
 
     @asynccontextmanager
     async def down(self) -> AsyncIterator[None]:
@@ -68,15 +84,9 @@ class RealApi:
         finally:
             await self.start()
 
-    async def _run(self, *verb: str) -> None:
-        settings = {
-            "API_PORT": str(self.port),
-            "ETCD_PORT": str(self.port + 1),
-            "CONTROLLERS": "on" if self.controllers else "off",
-        }
-        if self.flags:
-            settings["SERVER_FLAGS"] = self.flags
-        command = [str(self.script), *verb, str(self.directory)]
+    async def _run_script(self) -> None:
+        settings = {"API_PORT": str(self.port), "ETCD_PORT": str(self.port + 1), "SERVER_FLAGS": self.flags}
+        command = [str(shared_files() / "realapi" / "realapi"), "start", self.kind, str(self.directory)]
         done = await asyncio.to_thread(
             subprocess.run,
             command,
@@ -153,21 +163,15 @@ class OwnServer:
 
     def _copy(self, uid: str, path: str, count: int) -> None:
         everything = {"key": _coded("\0"), "range_end": _coded("\0")}
-        keys = [_plain(one["key"]) for one in self._etcd("range", {**everything, "keys_only": True})["kvs"]]
+        keys = [_plain(one["key"]) for one in self.api.etcd("range", {**everything, "keys_only": True})["kvs"]]
         (key,) = [one for one in keys if f"/{path}/" in one]
-        value = _plain(self._etcd("range", {"key": _coded(key)})["kvs"][0]["value"])
+        value = _plain(self.api.etcd("range", {"key": _coded(key)})["kvs"][0]["value"])
         puts = []
         for number in range(1, count):
             other = value.replace(uid, str(uuid.uuid4())).replace('"w0000"', f'"w{number:04}"')
             puts.append({"request_put": {"key": _coded(key.replace("w0000", f"w{number:04}")), "value": _coded(other)}})
         for start in range(0, len(puts), OBJECTS_PER_WRITE):
-            self._etcd("txn", {"success": puts[start : start + OBJECTS_PER_WRITE]})
-
-    def _etcd(self, verb: str, body: dict[str, Any]) -> Any:
-        port = (self.directory / "etcd.port").read_text().strip()
-        url = f"http://127.0.0.1:{port}/v3/kv/{verb}"
-        with urlopen(url, data=json.dumps(body).encode(), timeout=GIVE_UP_SECONDS) as answer:
-            return json.load(answer)
+            self.api.etcd("txn", {"success": puts[start : start + OBJECTS_PER_WRITE]})
 
 
 def _coded(text: str) -> str:
@@ -179,42 +183,28 @@ def _plain(text: str) -> str:
 
 
 @contextmanager
-def _reserved_ports() -> Iterator[int]:
-    """The first of three free ports, below those of outgoing connections.
-
-    A fourth stays bound, so that a parallel test does not take the three while their server is down.
-    """
-    while True:
-        port = random.randrange(20000, 30000, 4)
-        with socket.socket() as reservation:
-            try:
-                reservation.bind(("127.0.0.1", port + 3))
-                for number in range(3):
-                    with socket.socket() as probe:
-                        probe.bind(("127.0.0.1", port + number))
-            except OSError:
-                continue
-            yield port
-            return
-
-
-@contextmanager
 def own_server(kind: str, flags: str = "", *, controllers: bool = True) -> Iterator[OwnServer]:
     """A running server, for a synchronous fixture; its processes and its data are gone afterwards.
 
     Args:
-        kind: "cluster" (1.34), "core" (1.20) or "crd" (custom resources only).
+        kind: "cluster" (1.34). Only where the version matters, since they need ../shared: "core" (1.20) or "crd" (1.36, custom
+            resources only).
         flags: for the API server.
         controllers: whether a "cluster" has more than its API server.
     """
-    script = shared_files() / "realapi" / "realapi"
-    with (
-        _reserved_ports() as port,
-        tempfile.TemporaryDirectory(prefix="informer-test-", ignore_cleanup_errors=True) as directory,
-    ):
-        server = OwnServer(RealApi(script, Path(directory), kind, port, flags, controllers))
+    if kind != "cluster":
+        shared_files()
+    elif not (kubeconfigs() or os.environ.get("INFORMER_TEST_SHARED")):
+        pytest.skip(NONE_NAMED)  # a plain `pytest` downloads and starts nothing
+    else:
+        try:
+            controlplane.find_programs(USER_ENVIRONMENT)  # a download needs the authorities that the tests hide
+        except controlplane.MissingProgramError as error:
+            pytest.skip(str(error))
+    with controlplane.reserved_ports() as port, controlplane.scratch_directory() as directory:
+        server = OwnServer(RealApi(directory, kind, port, flags, controllers))
         try:
             asyncio.run(server.start())
             yield server
         finally:
-            server.api.kill("kubelet", "scheduler", "controllers")
+            server.kill()

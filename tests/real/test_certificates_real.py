@@ -58,7 +58,7 @@ class Home:
 
 
 def authority_of(cluster: Cluster, directory: Path) -> Authority:
-    """That of the server's clients, whose key the realapi script leaves beside its kubeconfig."""
+    """That of the server's clients, whose key the control plane leaves beside its kubeconfig."""
     pki = cluster.kubeconfig.parent / "pki"
     root = Issued(pki / "ca.crt", pki / "ca.key")
     if not root.key.exists():

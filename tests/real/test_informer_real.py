@@ -82,6 +82,8 @@ def filled_in(command: str) -> str:
 @pytest.mark.one_client
 async def test_bad_node_pools(core: Cluster, initial_list: Any, caplog: pytest.LogCaptureFixture) -> None:
     """When 3 of 200 NodePools are bad, it should sync with 197, name the 3, and take each in once its command has run."""
+    if initial_list == "stream":
+        await core.require_streaming_lists()
     resource, prefix = await fleet(core, BAD)
     api = Counting(core.client)
     changes: list[Change[KubeObject]] = []

@@ -30,8 +30,8 @@ WITHOUT_CACHE = "--watch-cache=false"
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[OwnServer]:
-    """A server of custom resources, killed and restored as the tests like."""
-    with own_server("crd") as made:
+    """An API server, killed and restored as the tests like."""
+    with own_server("cluster", controllers=False) as made:
         yield made
 
 

@@ -258,6 +258,7 @@ async def _stream(cluster: Cluster, widgets: Resource, *, until: int, timeout: i
 
 async def test_streaming_list(core: Cluster) -> None:
     """When a server streams lists, every object should come first, then one bookmark with the mark."""
+    await core.require_streaming_lists()
     widgets, namespace = await core.widgets(), await core.namespace()
     versions = await _fill(core, widgets, namespace, 3)
     *items, mark = await _stream(core, widgets, until=100, timeout=60)
