@@ -121,8 +121,8 @@ def split_event(line: bytes) -> tuple[str, Raw | memoryview]:
     return event.type, event.object
 
 
-# How the API server begins the events that are nearly all of a stream.
-_USUAL = re.compile(rb'\{"type":"(?:MODIFIED|ADDED)","object":(\{.*\})\}', re.DOTALL).fullmatch
+# How the API server writes nearly all events. The lookahead refuses another end at once, or `.*` would go back over the line.
+_USUAL = re.compile(rb'\{"type":"(?:MODIFIED|ADDED)","object":(?=.*+(?<=\}\}))(\{.*)\}', re.DOTALL).fullmatch
 
 
 def split_event_fast(data: bytes, start: int, end: int) -> bytes | None:
