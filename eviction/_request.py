@@ -14,9 +14,9 @@ from aiohttp import ClientError
 from eviction._status import Answer, read_response
 from eviction.pods import PodRef
 from eviction.refusal import Refusal, RefusalKind, classify, classify_refusal
-from informer.client.api_client import find_api_client
-from informer.client.redirects import RedirectedError
-from informer.client.single_request import exchange
+from informer.client.http.api_client import find_api_client
+from informer.client.http.redirects import RedirectedError
+from informer.client.http.single_request import exchange
 
 V1: Final = "policy/v1"
 V1BETA1: Final = "policy/v1beta1"

@@ -6,15 +6,19 @@ says so until they are fixed. Everything public stands in `__all__`; `informer.t
 
 from __future__ import annotations
 
-from informer import checks
+from informer import _moved, checks
 from informer.cache.handlers import Registration
 from informer.cache.lister import Index, Lister
-from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.checks.field_checks import Check, FieldCheck
 from informer.client.connection import connect
 from informer.client.connection.errors import ConfigError
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.shard import Shard
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.objects import KubeObject, ObjectMeta, OwnerReference
+from informer.core.problems import Path, Problem
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine, QuarantineChange, Transition
 from informer.degraded.scan import ScanReport, scan
@@ -32,9 +36,11 @@ from informer.errors import (
     SyncError,
     TooManyBadObjectsError,
 )
-from informer.factory import InformerFactory
-from informer.health import Health
-from informer.listerwatcher import (
+from informer.health.probes import liveness, readiness
+from informer.health.status import Health
+from informer.informers.factory import InformerFactory
+from informer.informers.shared_informer import InformerOptions, SharedInformer
+from informer.listerwatcher.protocol import (
     Bookmark,
     Deleted,
     Event,
@@ -45,12 +51,6 @@ from informer.listerwatcher import (
     WatchOptions,
     Withheld,
 )
-from informer.objects import KubeObject, ObjectMeta, OwnerReference
-from informer.probes import liveness, readiness
-from informer.problems import Path, Problem
-from informer.quarantined import QuarantinedObject
-from informer.resource import Resource
-from informer.shared_informer import InformerOptions, SharedInformer
 
 __all__ = [
     "Added",
@@ -110,3 +110,5 @@ __all__ = [
     "readiness",
     "scan",
 ]
+
+_moved.keep_old_paths(__name__)

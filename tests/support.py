@@ -28,7 +28,7 @@ from informer import (
 )
 from informer.cache.delta_queue import DeltaQueue
 from informer.cache.store import Cache
-from informer.objects import make_key
+from informer.core.objects import make_key
 from informer.testing import FakeListerWatcher
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")

@@ -17,20 +17,11 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 
 # The folders and modules of `informer`, from the ground up. Each may import what stands in a row above it, and its own folder.
 LAYERS = [
-    ["_base_errors"],
-    ["codec", "resource", "selectors", "errors", "timeouts", "activity"],
-    ["objects", "_aio", "storage_errors"],
-    ["problems"],
-    ["fix_commands"],
-    ["quarantined"],
-    ["listerwatcher", "changes", "health", "metrics"],
-    ["checks", "paging"],
-    ["client", "cache", "degraded", "probes"],
-    ["options"],
-    ["scope"],
-    ["waiting"],
-    ["shared_informer"],
-    ["factory"],
+    ["_moved", "codec"],
+    ["core"],
+    ["errors", "listerwatcher", "checks", "health"],
+    ["client", "cache", "degraded"],
+    ["informers"],
     ["controller"],
     ["__init__"],
     ["testing"],
@@ -99,11 +90,11 @@ def test_the_two_packages() -> None:
     """When the packages import each other, the order should be: eviction's decisions, informers, eviction's requests, controllers."""
     for module, tree in modules("informer").items():
         found = {name for name in imports(tree) if name.split(".")[0] == "eviction"}
-        assert not found or layer(module) > layer("informer.factory"), module
+        assert not found or layer(module) > layer("informer.informers.factory"), module
     for module, tree in modules("eviction").items():
         found = {name for name in imports(tree) if name.split(".")[0] == "informer"}
         assert not found or module.startswith(("eviction._request", "eviction.drains.")), module
-        assert all(layer(name) <= layer("informer.factory") for name in found), module
+        assert all(layer(name) <= layer("informer.informers.factory") for name in found), module
 
 
 @pytest.mark.parametrize(
@@ -144,6 +135,22 @@ def test_eviction_pieces_work_alone(module: str) -> None:
 def test_typed(package: str) -> None:
     """When a type checker reads an installed package, it should find the file that says its annotations count."""
     assert (ROOT / package / "py.typed").exists()
+
+
+def test_no_old_paths() -> None:
+    """When the library imports from one of its own modules, it should name the file, and not a path of an earlier release."""
+    files = {name.removesuffix(".__init__") for name in modules("informer")}
+    for package in ("informer", "eviction"):
+        for module, tree in modules(package).items():
+            named = {node.module for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)}
+            assert {name for name in named if name.split(".")[0] == "informer"} <= files, module
+
+
+@pytest.mark.parametrize("package", ["informer", "eviction"])
+def test_folders_say_their_job(package: str) -> None:
+    """When a reader opens a folder, its `__init__` should begin with one sentence on its job."""
+    for folder in {module.rpartition(".")[0] for module in modules(package)}:
+        assert ast.get_docstring(modules(package)[f"{folder}.__init__"]).split("\n\n")[0].endswith("."), folder
 
 
 def test_no_circles_of_types() -> None:

@@ -18,15 +18,15 @@ from attrs import define, frozen
 
 from eviction._status import MAX_RETRY_AFTER
 from eviction.pods import PodRef
-from informer import timeouts
+from informer.client.http.single_request import exchange
+from informer.client.http.transport import errors_as_api_error
 from informer.client.lister_watcher import ApiListerWatcher
-from informer.client.single_request import exchange
-from informer.client.transport import errors_as_api_error
-from informer.errors import ApiError
-from informer.listerwatcher import Item, ListOptions, Withheld
-from informer.objects import KubeObject
-from informer.paging import Pager
-from informer.resource import Resource
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.listerwatcher import timeouts
+from informer.listerwatcher.paging import Pager
+from informer.listerwatcher.protocol import Item, ListOptions, Withheld
 
 T = TypeVar("T")
 

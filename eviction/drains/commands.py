@@ -24,9 +24,9 @@ from eviction.evict import CallsApi, evict
 from eviction.metrics import EvictionMetrics
 from eviction.requeue import Requeue
 from eviction.throttle import EvictionThrottle
-from informer.client.api_client import find_api_client
-from informer.errors import ApiError
-from informer.factory import InformerFactory
+from informer.client.http.api_client import find_api_client
+from informer.core.errors import ApiError
+from informer.informers.factory import InformerFactory
 
 _log = logging.getLogger("eviction.drain")
 

@@ -22,10 +22,10 @@ from eviction.drains.watches import Watch, last_state
 from eviction.metrics import EvictionMetrics
 from eviction.requeue import Requeue, soonest
 from eviction.throttle import EvictionThrottle
-from informer.changes import Change, Quarantined, Removed
-from informer.factory import InformerFactory
-from informer.objects import KubeObject
-from informer.resource import Resource
+from informer.core.changes import Change, Quarantined, Removed
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.informers.factory import InformerFactory
 
 _BUDGETS: Final = [
     Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")

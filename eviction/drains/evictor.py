@@ -19,7 +19,7 @@ from eviction.pods import read
 from eviction.refusal import Refusal, RefusalKind
 from eviction.requeue import Requeue
 from eviction.throttle import EvictionThrottle
-from informer.changes import Change, Quarantined, Removed, Updated
+from informer.core.changes import Change, Quarantined, Removed, Updated
 
 _ANSWER_SECONDS: Final = 3.0
 """With half a second more for each pod, the time for which evictions under way hold their share of a budget."""

@@ -15,7 +15,7 @@ from eviction.drains.progress import TERMINATING, NodeProgress
 from eviction.evict import EvictResult, Outcome, describe_refusal
 from eviction.pods import PodRef, losses, stays
 from eviction.refusal import Refusal, RefusalKind
-from informer.selectors import compile_label_selector, require_selector
+from informer.core.selectors import compile_label_selector, require_selector
 
 _MAX_RETURNS: Final = 3
 _RETURNS: Final = (

@@ -8,7 +8,7 @@ from attrs import evolve, field, frozen
 
 from eviction.evict import SHOWN_PODS
 from eviction.requeue import Requeue
-from informer.errors import InformerError
+from informer.core.errors import InformerError
 
 TERMINATING = "terminating"
 NO_SUCH_NODE = "the node does not exist"

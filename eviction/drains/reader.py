@@ -13,7 +13,7 @@ from eviction.drains import cluster
 from eviction.drains.node_state import NodeState
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.requeue import Requeue
-from informer.errors import ApiError
+from informer.core.errors import ApiError
 
 _log = logging.getLogger("eviction.drain")
 

@@ -11,14 +11,14 @@ from typing import Any, Final, TypeVar
 from attrs import define, field
 
 from eviction.drains.cluster import Failures
-from informer.changes import Added, Change, Removed, Updated
 from informer.client.lister_watcher import ApiListerWatcher
-from informer.errors import ApiError, SyncError
-from informer.factory import InformerFactory
-from informer.listerwatcher import ListOptions, WatchOptions
-from informer.objects import KubeObject
-from informer.resource import Resource
-from informer.shared_informer import SharedInformer
+from informer.core.changes import Added, Change, Removed, Updated
+from informer.core.errors import ApiError, SyncError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.informers.factory import InformerFactory
+from informer.informers.shared_informer import SharedInformer
+from informer.listerwatcher.protocol import ListOptions, WatchOptions
 
 _log = logging.getLogger("eviction.drain")
 

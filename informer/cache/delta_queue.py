@@ -7,11 +7,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, Self, TypeVar
 
-from informer._aio import TimeSlice
 from informer.cache.state import Delta, ListDeltas, State
-from informer.changes import Added, Change, Quarantined, Removed, Updated
-from informer.errors import InformerError
-from informer.listerwatcher import Item
+from informer.core._aio import TimeSlice
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import InformerError
+from informer.listerwatcher.protocol import Item
 
 T = TypeVar("T")
 

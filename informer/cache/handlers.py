@@ -16,12 +16,12 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from attrs import define, field, frozen
 
-from informer._aio import BackgroundTasks, TimeSlice
 from informer.cache.delta_queue import DeltaQueue
 from informer.cache.state import Delta, ListDeltas
-from informer.changes import Added, Change, Quarantined, Removed, Updated
-from informer.errors import ErrorLog, InformerError, SyncError
-from informer.quarantined import QuarantinedObject
+from informer.core._aio import BackgroundTasks, TimeSlice
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import ErrorLog, InformerError, SyncError
+from informer.core.quarantined import QuarantinedObject
 
 _log = logging.getLogger("informer.handlers")
 

@@ -8,7 +8,7 @@ import math
 from types import TracebackType
 from typing import Self
 
-from informer.timeouts import MISSED_BOOKMARKS
+from informer.listerwatcher.timeouts import MISSED_BOOKMARKS
 
 
 class IdleTimeout:

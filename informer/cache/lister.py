@@ -8,12 +8,12 @@ from typing import Generic, TypeVar
 
 from informer.cache.state import IndexData, State
 from informer.cache.store import Cache
-from informer.errors import IncompleteError, NotFollowedError, NotFoundError, NotSyncedError, QuarantinedError
-from informer.listerwatcher import Item
-from informer.objects import make_key
-from informer.quarantined import QuarantinedObject
-from informer.resource import Resource
-from informer.selectors import compile_label_selector, require_selector
+from informer.core.errors import IncompleteError, NotFollowedError, NotFoundError, NotSyncedError, QuarantinedError
+from informer.core.objects import make_key
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.core.selectors import compile_label_selector, require_selector
+from informer.listerwatcher.protocol import Item
 
 T = TypeVar("T")
 

@@ -17,8 +17,6 @@ from typing import Generic, Literal, Protocol, TypeVar
 
 from attrs import evolve
 
-from informer import activity, timeouts
-from informer._aio import TimeSlice
 from informer.cache.backoff import Backoff, Limiter
 from informer.cache.idle_timeout import IdleTimeout
 from informer.cache.reflector_state import (
@@ -31,9 +29,15 @@ from informer.cache.reflector_state import (
     Watch,
     is_older,
 )
-from informer.errors import ApiError, InformerError
-from informer.health import ConnectionStatus
-from informer.listerwatcher import (
+from informer.core._aio import TimeSlice
+from informer.core.errors import ApiError, InformerError
+from informer.core.problems import excerpt
+from informer.core.resource import Resource
+from informer.health.metrics import Recorder
+from informer.health.status import ConnectionStatus
+from informer.listerwatcher import activity, timeouts
+from informer.listerwatcher.paging import Pager
+from informer.listerwatcher.protocol import (
     Bookmark,
     Deleted,
     Event,
@@ -43,11 +47,7 @@ from informer.listerwatcher import (
     WatchOptions,
     Withheld,
 )
-from informer.metrics import Recorder
-from informer.paging import Pager
-from informer.problems import excerpt
-from informer.resource import Resource
-from informer.storage_errors import is_storage_error
+from informer.listerwatcher.storage_errors import is_storage_error
 
 _log = logging.getLogger("informer.reflector")
 

@@ -15,9 +15,9 @@ import logging
 
 from attrs import define, field
 
-from informer.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
-from informer.listerwatcher import ListOptions
-from informer.storage_errors import is_storage_error
+from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
+from informer.listerwatcher.protocol import ListOptions
+from informer.listerwatcher.storage_errors import is_storage_error
 
 _log = logging.getLogger("informer.reflector")
 

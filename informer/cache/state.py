@@ -14,11 +14,11 @@ from typing import Any, Generic, TypeAlias, TypeVar, cast
 from attrs import define, field
 from msgspec import Struct
 
-from informer._aio import TimeSlice
-from informer.changes import Added, Change, Quarantined, Removed, Updated
-from informer.errors import ErrorLog
-from informer.listerwatcher import Deleted, Item, Withheld
-from informer.objects import KubeObject, same_content
+from informer.core._aio import TimeSlice
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import ErrorLog
+from informer.core.objects import KubeObject, same_content
+from informer.listerwatcher.protocol import Deleted, Item, Withheld
 
 _log = logging.getLogger("informer.store")
 

@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Generic, TypeVar
 
-from informer._aio import BackgroundTasks, TimeSlice
 from informer.cache.handlers import HandlerRegistry
 from informer.cache.reflector_state import is_decimal, is_older
 from informer.cache.state import Delta, IndexData, State, StorePendingList
-from informer.changes import Added, Quarantined, Removed, Updated
-from informer.errors import ErrorLog
-from informer.listerwatcher import Bookmark, Deleted, Item, Withheld
-from informer.metrics import Recorder
+from informer.core._aio import BackgroundTasks, TimeSlice
+from informer.core.changes import Added, Quarantined, Removed, Updated
+from informer.core.errors import ErrorLog
+from informer.health.metrics import Recorder
+from informer.listerwatcher.protocol import Bookmark, Deleted, Item, Withheld
 
 _log = logging.getLogger("informer.store")
 

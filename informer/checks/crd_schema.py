@@ -23,8 +23,8 @@ from typing import Any, TypeAlias
 from attrs import define, field
 
 from informer.checks import openapi_formats, patterns
-from informer.objects import KubeObject
-from informer.problems import Problem
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
 
 Schema: TypeAlias = Mapping[str, Any]
 

@@ -13,8 +13,8 @@ from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
-from informer.objects import KubeObject
-from informer.problems import Problem
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
 
 __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 

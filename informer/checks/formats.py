@@ -10,7 +10,7 @@ import re
 from datetime import date
 
 from informer.codec import raw_json
-from informer.problems import readable
+from informer.core.problems import readable
 
 # Go's time.ParseDuration, unit by unit; both micro signs (U+00B5 and U+03BC) are units.
 _UNITS = {

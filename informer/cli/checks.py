@@ -16,8 +16,8 @@ from informer.cli.errors import CommandError, explain, one_line
 from informer.client.discovery import document
 from informer.client.lister_watcher import CallsApi
 from informer.codec import kube_yaml
-from informer.errors import ApiError
-from informer.resource import Resource
+from informer.core.errors import ApiError
+from informer.core.resource import Resource
 
 KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
     "duration": checks.duration,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from informer.errors import ApiError
-from informer.problems import excerpt
+from informer.core.errors import ApiError
+from informer.core.problems import excerpt
 
 _LONGEST = 1000
 

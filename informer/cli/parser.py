@@ -8,10 +8,10 @@ from contextlib import suppress
 from importlib.metadata import version
 from typing import NoReturn
 
-from informer import timeouts
 from informer.checks.formats import parse_duration
 from informer.cli.checks import KINDS, parse_check
-from informer.resource import require_namespace
+from informer.core.resource import require_namespace
+from informer.listerwatcher import timeouts
 
 _COMMANDS = """commands:
   demo    see what an informer does with an unreadable object: needs no cluster, takes seconds

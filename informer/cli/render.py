@@ -9,13 +9,13 @@ from typing import Any, TextIO
 
 from attrs import frozen
 
-from informer import fix_commands
 from informer.cli.unreadable import Unreadable
 from informer.codec import kube_yaml
+from informer.core import fix_commands
+from informer.core.problems import excerpt
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
 from informer.degraded.scan import ScanReport
-from informer.problems import excerpt
-from informer.quarantined import QuarantinedObject
-from informer.resource import Resource
 
 _GAP = "   "
 _CODES = {"bad": "31", "good": "32", "changed": "33", "dim": "2", "head": "1"}

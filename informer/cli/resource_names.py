@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from informer.cli.errors import CommandError, one_line
 from informer.client.discovery import Discovery, Kind
 from informer.client.lister_watcher import CallsApi
-from informer.resource import Resource
+from informer.core.resource import Resource
 
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?")
 _NAME = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?")

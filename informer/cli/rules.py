@@ -18,8 +18,8 @@ from informer.checks.crd_schema import INT_OR_STRING
 from informer.cli import cel, render
 from informer.cli.checks import CheckOption
 from informer.cli.errors import CommandError, one_line
-from informer.fix_commands import pointer
-from informer.resource import Resource
+from informer.core.fix_commands import pointer
+from informer.core.resource import Resource
 
 _RULES = "x-kubernetes-validations"
 _LENGTH = 64  # longer than any duration, quantity or timestamp in real use

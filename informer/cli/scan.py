@@ -11,11 +11,11 @@ from informer.cli import render, rules
 from informer.cli.errors import CommandError, one_line
 from informer.cli.target import Target, open_target
 from informer.cli.unreadable import Search
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
 from informer.degraded.scan import ScanReport, scan
-from informer.errors import ApiError
-from informer.objects import KubeObject
-from informer.problems import Problem
-from informer.storage_errors import is_storage_error
+from informer.listerwatcher.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:

@@ -19,8 +19,8 @@ from informer.cli.resource_names import resolve
 from informer.client.connection import connect
 from informer.client.discovery import document
 from informer.client.lister_watcher import ApiListerWatcher
-from informer.errors import ApiError
-from informer.resource import Resource, require_namespace
+from informer.core.errors import ApiError
+from informer.core.resource import Resource, require_namespace
 
 if TYPE_CHECKING:
     from informer.client.connection.client import ConnectedClient

@@ -16,15 +16,15 @@ from collections.abc import Sequence
 
 from attrs import Factory, define, evolve, frozen
 
-from informer import storage_errors
 from informer.cli.errors import one_line
 from informer.client.discovery import Discovery
+from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
-from informer.client.single_request import request
-from informer.errors import ApiError
-from informer.listerwatcher import ListOptions, Page
-from informer.objects import KubeObject
-from informer.resource import Resource
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.listerwatcher import storage_errors
+from informer.listerwatcher.protocol import ListOptions, Page
 
 MAX_OBJECTS = 100
 MAX_READS = 2000

@@ -13,19 +13,19 @@ from typing import Any, TextIO
 
 from attrs import define, field
 
-from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.cli import render
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.target import Target, open_target
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import ApiError, SyncError
+from informer.core.objects import KubeObject
+from informer.core.problems import excerpt
+from informer.core.quarantined import QuarantinedObject
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine, QuarantineChange, Transition
-from informer.errors import ApiError, SyncError
-from informer.health import Health
-from informer.objects import KubeObject
-from informer.options import InformerOptions
-from informer.problems import excerpt
-from informer.quarantined import QuarantinedObject
-from informer.shared_informer import SharedInformer
+from informer.health.status import Health
+from informer.informers.options import InformerOptions
+from informer.informers.shared_informer import SharedInformer
 
 _PERIOD = 0.5
 

@@ -10,12 +10,12 @@ from typing import TypeVar
 from attrs import frozen
 
 from informer.codec import metadata, raw_json
-from informer.errors import ItemTooLargeError
-from informer.listerwatcher import Item, Withheld
-from informer.objects import KubeObject, make_key
-from informer.problems import Problem
-from informer.quarantined import QuarantinedObject
-from informer.resource import Resource
+from informer.core.errors import ItemTooLargeError
+from informer.core.objects import KubeObject, make_key
+from informer.core.problems import Problem
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.listerwatcher.protocol import Item, Withheld
 
 T = TypeVar("T")
 Text = TypeVar("Text", bytes, bytearray)

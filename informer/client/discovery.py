@@ -8,13 +8,13 @@ from typing import Any
 
 from attrs import define, field, frozen
 
-from informer import timeouts
+from informer.client.http.single_request import request
+from informer.client.http.transport import status_error
 from informer.client.lister_watcher import CallsApi
-from informer.client.single_request import request
-from informer.client.transport import status_error
 from informer.codec import raw_json
-from informer.errors import ApiError
-from informer.resource import Resource
+from informer.core.errors import ApiError
+from informer.core.resource import Resource
+from informer.listerwatcher import timeouts
 
 _AT_ONCE = 10
 _CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"

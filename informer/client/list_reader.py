@@ -11,13 +11,13 @@ import logging
 import re
 from collections.abc import Awaitable, Callable
 
-from informer._aio import TimeSlice
-from informer.client import transport
 from informer.client.decoder import ItemDecoder, call_aside
+from informer.client.http import transport
 from informer.codec import brackets, raw_json
-from informer.errors import ApiError
-from informer.listerwatcher import Item, OnItem, Page, Withheld
-from informer.objects import KubeObject
+from informer.core._aio import TimeSlice
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.listerwatcher.protocol import Item, OnItem, Page, Withheld
 
 _log = logging.getLogger("informer.api")
 

@@ -16,19 +16,19 @@ from typing import Any, Protocol
 
 from attrs import evolve
 
-from informer import activity, timeouts
-from informer.client import credentials, transport
-from informer.client.api_client import find_api_client
-from informer.client.body import Body
 from informer.client.decoder import ItemDecoder
+from informer.client.http import credentials, transport
+from informer.client.http.api_client import find_api_client
+from informer.client.http.body import Body
 from informer.client.list_reader import ListReader
 from informer.client.selection import KindFilter, Selection
 from informer.client.shard import Shard, require_shard
 from informer.client.watch_reader import WatchReader
-from informer.errors import ApiError
-from informer.listerwatcher import Event, Items, ListOptions, OnItem, Page, WatchOptions
-from informer.objects import KubeObject
-from informer.resource import Resource, require_resource
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource, require_resource
+from informer.listerwatcher import activity, timeouts
+from informer.listerwatcher.protocol import Event, Items, ListOptions, OnItem, Page, WatchOptions
 
 _log = logging.getLogger("informer.api")
 

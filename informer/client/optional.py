@@ -10,16 +10,16 @@ from typing import Any
 
 from attrs import evolve
 
-from informer import timeouts
 from informer.client.discovery import document
+from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
-from informer.client.single_request import request
-from informer.errors import ApiError
-from informer.health import NOT_INSTALLED
-from informer.listerwatcher import Bookmark, Event, ListOptions, OnItem, Page, WatchOptions
-from informer.objects import KubeObject
-from informer.problems import excerpt
-from informer.resource import Resource
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.problems import excerpt
+from informer.core.resource import Resource
+from informer.health.status import NOT_INSTALLED
+from informer.listerwatcher import timeouts
+from informer.listerwatcher.protocol import Bookmark, Event, ListOptions, OnItem, Page, WatchOptions
 
 _log = logging.getLogger("informer.api")
 

@@ -16,10 +16,10 @@ import msgspec
 
 from informer.client.shard import Shard
 from informer.codec.raw_json import DECODE_ERRORS
-from informer.listerwatcher import Bookmark, Deleted, Event, Item, OnItem, Withheld
-from informer.objects import KubeObject
-from informer.resource import Resource
-from informer.selectors import compile_field_selector, compile_label_selector, field_terms, require_selector
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.core.selectors import compile_field_selector, compile_label_selector, field_terms, require_selector
+from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnItem, Withheld
 
 _log = logging.getLogger("informer.api")
 

@@ -8,16 +8,17 @@ from collections.abc import AsyncGenerator, Callable
 from functools import partial
 from typing import Any
 
-from informer._aio import TimeSlice
-from informer.client import decoder, transport
-from informer.client.batching import Batching
-from informer.client.body import Lines
+from informer.client import decoder
 from informer.client.decoder import ItemDecoder, has_usable_key
+from informer.client.http import transport
+from informer.client.http.batching import Batching
+from informer.client.http.body import Lines
 from informer.client.selection import KindFilter, Selection
 from informer.codec import metadata, raw_json
-from informer.errors import ApiError, StreamBrokenError
-from informer.listerwatcher import Bookmark, Deleted, Event
-from informer.objects import KubeObject, make_key
+from informer.core._aio import TimeSlice
+from informer.core.errors import ApiError, StreamBrokenError
+from informer.core.objects import KubeObject, make_key
+from informer.listerwatcher.protocol import Bookmark, Deleted, Event
 
 _log = logging.getLogger("informer.api")
 

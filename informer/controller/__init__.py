@@ -5,13 +5,14 @@
 
 from __future__ import annotations
 
-from informer.controller.conditions import Condition
+from informer import _moved
 from informer.controller.context import Context
 from informer.controller.controller import Controller
 from informer.controller.failures import RetryError, TerminalError
-from informer.controller.leaderelection import LeaderElector, Leadership, NotLeaderError
+from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
 from informer.controller.manager import Manager
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller.writes.conditions import Condition
 
 __all__ = [
     "Backoff",
@@ -27,3 +28,5 @@ __all__ = [
     "WorkItem",
     "WorkQueue",
 ]
+
+_moved.keep_old_paths(__name__)

@@ -6,15 +6,15 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from informer.controller.apply import Apply
-from informer.controller.conditions import Condition
 from informer.controller.failures import RetryError, TerminalError
-from informer.controller.merge_patch import encode, plain_copy
-from informer.controller.patch import Patcher
-from informer.controller.run_writer import RunWriter
-from informer.controller.writer import Write
-from informer.objects import KubeObject
-from informer.resource import Resource
+from informer.controller.writes.apply import Apply
+from informer.controller.writes.conditions import Condition
+from informer.controller.writes.merge_patch import encode, plain_copy
+from informer.controller.writes.patch import Patcher
+from informer.controller.writes.run_writer import RunWriter
+from informer.controller.writes.writer import Write
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
 
 __all__ = ["Condition", "Context", "RetryError", "TerminalError"]  # the first release defined all of them here
 

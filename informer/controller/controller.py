@@ -11,22 +11,22 @@ from itertools import chain
 from typing import Any, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
-from informer._aio import TimeSlice
 from informer.cache.handlers import Registration, is_asynchronous
-from informer.changes import Added, Change, Quarantined, Removed, Updated
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, is_expected, is_gone, is_namespace_terminating, is_race
 from informer.controller.gate import Gate, HeldKeys
-from informer.controller.history import History, RateLimit
-from informer.controller.leaderelection import NotLeaderError
-from informer.controller.owner_references import set_deferred_owners
+from informer.controller.leaderelection.elector import NotLeaderError
 from informer.controller.run import Run, RunTimeoutError, is_terminating
-from informer.controller.run_writer import RunWriter
 from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writer import Writer
-from informer.errors import (
+from informer.controller.writes.history import History, RateLimit
+from informer.controller.writes.owner_references import set_deferred_owners
+from informer.controller.writes.run_writer import RunWriter
+from informer.controller.writes.writer import Writer
+from informer.core._aio import TimeSlice
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import (
     ApiError,
     ErrorLog,
     InformerError,
@@ -36,9 +36,9 @@ from informer.errors import (
     QuarantinedError,
     error_for_log,
 )
-from informer.objects import KubeObject, make_key
-from informer.quarantined import QuarantinedObject
-from informer.shared_informer import SharedInformer
+from informer.core.objects import KubeObject, make_key
+from informer.core.quarantined import QuarantinedObject
+from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
 

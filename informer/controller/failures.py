@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from informer.errors import ApiError, NotSyncedError
+from informer.core.errors import ApiError, NotSyncedError
 
 _NO_RESOURCE = ("could not find the requested resource", "404 page not found")
 

@@ -22,10 +22,10 @@ from typing import Any, Protocol
 
 from attrs import define, field
 
-from informer import waiting
-from informer.errors import ApiError, InformerError, SyncError
-from informer.scope import Scope
-from informer.shared_informer import SharedInformer
+from informer.core.errors import ApiError, InformerError, SyncError
+from informer.informers import waiting
+from informer.informers.scope import Scope
+from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
 

@@ -13,23 +13,23 @@ from typing import Any, Self
 
 from attrs import evolve
 
-from informer._aio import plain
-from informer.client.api_client import find_api_client
 from informer.client.connection import connect
+from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import CallsApi
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.controller.controller import Controller, Reconcile
-from informer.controller.events import EventRecorder, report_unreadable
 from informer.controller.gate import Gate
-from informer.controller.leaderelection import LeaderElector, Leadership
+from informer.controller.leaderelection.elector import LeaderElector, Leadership
 from informer.controller.names import require_field_manager, require_lease_name
 from informer.controller.signals import on_signals
 from informer.controller.workqueue import Backoff
-from informer.controller.writer import KindLookup, Writer
-from informer.factory import InformerFactory
-from informer.objects import KubeObject
-from informer.probes import liveness, readiness
-from informer.shared_informer import InformerOptions, SharedInformer
+from informer.controller.writes.events import EventRecorder, report_unreadable
+from informer.controller.writes.writer import KindLookup, Writer
+from informer.core._aio import plain
+from informer.core.objects import KubeObject
+from informer.health.probes import liveness, readiness
+from informer.informers.factory import InformerFactory
+from informer.informers.shared_informer import InformerOptions, SharedInformer
 
 _log = logging.getLogger("informer.controller")
 

@@ -12,10 +12,10 @@ from eviction.requeue import Requeue
 from informer.cache.handlers import Registration
 from informer.controller.context import Context
 from informer.controller.failures import most_serious
-from informer.controller.writer import Write
-from informer.errors import InformerError
-from informer.objects import KubeObject
-from informer.shared_informer import SharedInformer
+from informer.controller.writes.writer import Write
+from informer.core.errors import InformerError
+from informer.core.objects import KubeObject
+from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
 

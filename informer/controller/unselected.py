@@ -16,15 +16,15 @@ from attrs import Factory, define, field
 
 from informer.cache.backoff import Limiter
 from informer.cache.reflector import Reflector
-from informer.changes import Removed
-from informer.controller.events import EventRecorder
-from informer.health import ConnectionStatus
-from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Withheld
-from informer.metrics import Recorder
-from informer.objects import KubeObject
-from informer.quarantined import QuarantinedObject
-from informer.scope import Scope
-from informer.shared_informer import SharedInformer
+from informer.controller.writes.events import EventRecorder
+from informer.core.changes import Removed
+from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
+from informer.health.metrics import Recorder
+from informer.health.status import ConnectionStatus
+from informer.informers.scope import Scope
+from informer.informers.shared_informer import SharedInformer
+from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Withheld
 
 _log = logging.getLogger("informer.controller")
 

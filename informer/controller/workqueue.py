@@ -36,7 +36,7 @@ import msgspec
 from attrs import field, frozen
 
 from eviction.requeue import Requeue
-from informer._aio import TimeSlice
+from informer.core._aio import TimeSlice
 
 K = TypeVar("K", bound=Hashable)
 

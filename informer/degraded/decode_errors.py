@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from informer.codec import fields
-from informer.problems import Path, Problem, excerpt
+from informer.core.problems import Path, Problem, excerpt
 
 _MSGSPEC = re.compile(r"(?P<what>.*?)(?: - at `(?:key in )?(?P<path>\$.*)`)?", re.DOTALL)
 _MISSING = re.compile(r"Object missing required field `(.+)`")

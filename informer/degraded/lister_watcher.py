@@ -12,9 +12,12 @@ from typing import Any, Generic, TypeVar, cast, overload
 from attrs import define, field
 
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
+from informer.core.objects import KubeObject, content_digest
+from informer.core.resource import Resource
 from informer.degraded.quarantine import Quarantine, Transition
 from informer.degraded.validator import Validator
-from informer.listerwatcher import (
+from informer.listerwatcher.paging import list_each
+from informer.listerwatcher.protocol import (
     Bookmark,
     Deleted,
     Event,
@@ -27,9 +30,6 @@ from informer.listerwatcher import (
     WatchOptions,
     Withheld,
 )
-from informer.objects import KubeObject, content_digest
-from informer.paging import list_each
-from informer.resource import Resource
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -13,13 +13,13 @@ from enum import StrEnum
 
 from attrs import define, evolve, field, frozen
 
+from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
+from informer.core.objects import KubeObject, same_content
+from informer.core.problems import Problem
+from informer.core.quarantined import Content, QuarantinedObject
+from informer.core.resource import Resource
 from informer.degraded.quarantine_log import QuarantineLog
-from informer.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
-from informer.listerwatcher import Item
-from informer.objects import KubeObject, same_content
-from informer.problems import Problem
-from informer.quarantined import Content, QuarantinedObject
-from informer.resource import Resource
+from informer.listerwatcher.protocol import Item
 
 __all__ = ["Quarantine", "QuarantineChange", "Transition"]
 

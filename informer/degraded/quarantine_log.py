@@ -14,10 +14,10 @@ from typing import Any
 
 from attrs import Factory, define, evolve, field
 
-from informer import fix_commands
-from informer.errors import AllObjectsBadError, InformerError
-from informer.problems import excerpt
-from informer.quarantined import QuarantinedObject
+from informer.core import fix_commands
+from informer.core.errors import AllObjectsBadError, InformerError
+from informer.core.problems import excerpt
+from informer.core.quarantined import QuarantinedObject
 
 # No interval has more lines than this that say of an object that it is bad, however many are.
 LINES = 100

@@ -8,15 +8,15 @@ from typing import Any, cast
 
 from attrs import evolve, frozen
 
-from informer import timeouts
 from informer.checks.field_checks import Check
+from informer.core.errors import AnswerTooLargeError, ApiError
+from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
-from informer.errors import AnswerTooLargeError, ApiError
-from informer.listerwatcher import Item, ListerWatcher, ListOptions, Withheld
-from informer.objects import KubeObject
-from informer.paging import Pager
-from informer.quarantined import QuarantinedObject
+from informer.listerwatcher import timeouts
+from informer.listerwatcher.paging import Pager
+from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
 
 
 @frozen

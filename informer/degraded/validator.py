@@ -8,9 +8,9 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 
 from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.codec.fields import Projection
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
 from informer.degraded import decode_errors
-from informer.objects import KubeObject
-from informer.problems import Problem
 
 # More than this of one object are counted, not kept: a map of 100,000 bad values is one bad object.
 _MOST = 100

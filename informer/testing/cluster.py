@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
-from informer.resource import Resource, built_in_kind, singular
-from informer.selectors import compile_label_selector
+from informer.core.resource import Resource, built_in_kind, singular
+from informer.core.selectors import compile_label_selector
 from informer.testing.apiserver import builtin
 from informer.testing.apiserver.history import History, Key
 from informer.testing.apiserver.objects import Objects, Propagation, Served, Validator, WriteOptions

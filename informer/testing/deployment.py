@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from prometheus_client import CollectorRegistry
 
 from informer.controller import Manager, NotLeaderError
-from informer.resource import Resource
-from informer.shared_informer import InformerOptions
+from informer.core.resource import Resource
+from informer.informers.shared_informer import InformerOptions
 from informer.testing.server import FakeApiServer
 
 LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from attrs import Factory, define, field
 
-from informer.resource import Resource
-from informer.selectors import compile_label_selector
+from informer.core.resource import Resource
+from informer.core.selectors import compile_label_selector
 from informer.testing.apiserver.api_errors import StatusError, details, group_resource
 from informer.testing.faults import Answer, Rule, match
 

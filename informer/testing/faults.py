@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeAlias
 
 from attrs import Factory, define, field, frozen
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.exchange import End, Ended, Exchange, Send

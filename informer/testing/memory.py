@@ -12,11 +12,11 @@ from typing import Any, TypeAlias
 
 from attrs import Factory, define, frozen
 
-from informer.errors import ApiError
-from informer.listerwatcher import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
-from informer.objects import KubeObject, make_key
-from informer.resource import Resource, require_namespace
-from informer.selectors import compile_field_selector, compile_label_selector
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject, make_key
+from informer.core.resource import Resource, require_namespace
+from informer.core.selectors import compile_field_selector, compile_label_selector
+from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.history import Change, Stored

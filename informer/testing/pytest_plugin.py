@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import pytest
 import pytest_asyncio
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing.cluster import FakeCluster
 from informer.testing.memory import FakeListerWatcher
 from informer.testing.server import FakeApiServer

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from attrs import frozen
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, rbac
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.exchange import End, Exchange

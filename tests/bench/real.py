@@ -20,7 +20,7 @@ import aiohttp
 from aiohttp import web
 
 from informer import connect
-from informer.client.api_client import send
+from informer.client.http.api_client import send
 from tests.bench.objects import PODS, WORKLOADS, namespace
 
 _WRITERS = 16

@@ -18,14 +18,14 @@ from hypothesis import strategies as st
 from informer.cache.backoff import Backoff, Limiter
 from informer.cache.reflector import Reflector, describe
 from informer.client.lister_watcher import ApiListerWatcher
-from informer.errors import AnswerTooLargeError, ApiError, InformerError, ItemTooLargeError, StreamBrokenError
-from informer.health import ConnectionStatus
-from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
-from informer.metrics import Recorder
-from informer.objects import KubeObject
-from informer.problems import Problem
-from informer.quarantined import QuarantinedObject
-from informer.resource import Resource
+from informer.core.errors import AnswerTooLargeError, ApiError, InformerError, ItemTooLargeError, StreamBrokenError
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.health.metrics import Recorder
+from informer.health.status import ConnectionStatus
+from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.virtual import run
 from tests.support import WIDGETS

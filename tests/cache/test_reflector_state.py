@@ -17,8 +17,8 @@ from informer.cache.reflector_state import (
     is_decimal,
     is_older,
 )
-from informer.errors import ApiError, ItemTooLargeError, StreamBrokenError
-from informer.listerwatcher import ListOptions
+from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
+from informer.listerwatcher.protocol import ListOptions
 
 EXPIRED = ApiError("too old", status=410, reason="Expired")
 EXPIRED_IN_STREAM = ApiError("too old", reason="Gone")

@@ -30,7 +30,7 @@ from informer import (
     Updated,
 )
 from informer.cache.handlers import Handler
-from informer.objects import same_content
+from informer.core.objects import same_content
 from informer.testing import End, FakeApiServer, VirtualTimeLoop
 from tests.support import TIMEOUT_CHECK, WIDGETS, Replay, short
 

@@ -30,7 +30,7 @@ from informer import (
 from informer.cache.lister import Lister
 from informer.cache.state import IndexData, same_object, unchanged
 from informer.cache.store import Cache
-from informer.listerwatcher import Deleted, Item, Withheld
+from informer.listerwatcher.protocol import Deleted, Item, Withheld
 from informer.testing import FakeListerWatcher, run
 from tests.support import WIDGETS, Bench, bad, by_spec, drain, gone, good, obj
 
@@ -363,7 +363,7 @@ def test_indexes_are_exact(steps: list):
 
 async def test_index_added_while_a_list_is_built(monkeypatch: pytest.MonkeyPatch):
     """When an index is added between two slices of building a list, it should be complete in the new state."""
-    monkeypatch.setattr("informer._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(f"a{n}", 1, tags=["old"])) for n in range(5)))
     collected = bench.cache.collect()
@@ -696,7 +696,7 @@ async def test_an_event_without_a_key():
 
 async def test_resync_beside_changes(monkeypatch: pytest.MonkeyPatch):
     """When objects change while a resync is under way, no handler should be told of a state that is over."""
-    monkeypatch.setattr("informer._aio.TimeSlice.expired", lambda _self: True)
+    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
     bench.told()

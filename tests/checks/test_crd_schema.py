@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from informer import FieldCheck, KubeObject, ScanReport, checks, scan
 from informer.checks import crd_schema, openapi_formats
-from informer.listerwatcher import Page
+from informer.listerwatcher.protocol import Page
 from tests.checks.schema_cases import CASES, SPEC_SCHEMA, crd
 from tests.degraded.support import Scripted, widget
 

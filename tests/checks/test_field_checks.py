@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from informer import checks
 from informer.checks.field_checks import MisspeltPaths
 from informer.codec.fields import Found, Projection, Steps
+from informer.core.objects import KubeObject
 from informer.degraded.lister_watcher import DegradedListerWatcher
-from informer.listerwatcher import ListOptions
-from informer.objects import KubeObject
+from informer.listerwatcher.protocol import ListOptions
 from tests.degraded.support import Scripted, widget
 
 META = b'{"metadata":{"name":"a","namespace":"team-a"},"spec":%b}'

@@ -7,7 +7,7 @@ import pytest
 from informer import Resource
 from informer.cli.errors import CommandError
 from informer.cli.resource_names import resolve
-from informer.errors import ApiError
+from informer.core.errors import ApiError
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, PODS
 

@@ -16,7 +16,7 @@ from informer import ApiError, KubeObject, Withheld
 from informer.client.decoder import ItemDecoder
 from informer.client.list_reader import ListReader
 from informer.codec import brackets, raw_json
-from informer.listerwatcher import Item, Page
+from informer.listerwatcher.protocol import Item, Page
 from informer.testing import run
 from tests.codec.test_raw_json import HOSTILE
 from tests.support import WIDGETS

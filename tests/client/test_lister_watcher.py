@@ -15,10 +15,10 @@ import pytest
 
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.codec import brackets
-from informer.errors import ApiError, ItemTooLargeError, StreamBrokenError
-from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
-from informer.objects import KubeObject
-from informer.resource import Resource
+from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
 

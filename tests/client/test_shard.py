@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from informer import ApiListerWatcher, Bookmark, Deleted, Item, ListOptions, Shard, SharedInformer, WatchOptions
-from informer.client.batching import BUSY_DELAY
+from informer.client.http.batching import BUSY_DELAY
 from informer.client.shard import hash_uid
 from informer.codec.metadata import read_uid_fast
 from informer.testing import FakeApiServer

@@ -33,8 +33,8 @@ from informer import (
 from informer.cache.backoff import Backoff, Limiter
 from informer.cache.reflector import Reflector
 from informer.cache.store import Cache
-from informer.health import ConnectionStatus
-from informer.metrics import Recorder
+from informer.health.metrics import Recorder
+from informer.health.status import ConnectionStatus
 from tests.support import PODS
 
 NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)

@@ -340,7 +340,7 @@ async def test_resync_never_goes_back(source: FakeListerWatcher) -> None:
 )
 async def test_change_in_the_middle_of_a_resync(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
     """When objects change while a long resync is under way, no older state should be told after a newer one."""
-    monkeypatch.setattr("informer._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
+    monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
     for number in range(20):
         source.create(f"p{number:02}")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))

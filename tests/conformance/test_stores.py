@@ -22,7 +22,7 @@ from informer import (
 )
 from informer.cache.state import State
 from informer.cache.store import Cache
-from informer.objects import make_key
+from informer.core.objects import make_key
 from informer.testing import FakeListerWatcher
 
 from .support import NODES, PODS, Scripted, following, gone, names, page, pod, pods, settle

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
 from informer.controller import Backoff, Condition, Context, Manager
-from informer.controller.merge_patch import holds
+from informer.controller.writes.merge_patch import holds
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config_map, once, operating, website, writes
 

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from eviction import Requeue
-from informer._aio import TimeSlice
 from informer.controller import Backoff, WorkItem, WorkQueue, workqueue
+from informer.core._aio import TimeSlice
 
 STEADY = Backoff(initial=0.25, maximum=300.0, jitter=0.0)
 ERROR = RuntimeError("boom")

@@ -11,13 +11,13 @@ import pytest
 from attrs import evolve, frozen
 
 from informer import checks
+from informer.core.errors import ApiError, TooManyBadObjectsError
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.resource import Resource
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine, Transition
-from informer.errors import ApiError, TooManyBadObjectsError
-from informer.listerwatcher import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
-from informer.objects import KubeObject
-from informer.problems import Problem
-from informer.resource import Resource
+from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing import FakeListerWatcher
 from tests import patches
 from tests.degraded.support import WIDGETS, Scripted, bad, receive, widget
@@ -559,8 +559,8 @@ async def test_long_pages_let_others_have_a_turn(monkeypatch):
 
     clock = [0.0]
     monkeypatch.setattr(
-        "informer.paging.TimeSlice",
-        functools.partial(__import__("informer._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
+        "informer.listerwatcher.paging.TimeSlice",
+        functools.partial(__import__("informer.core._aio", fromlist=["TimeSlice"]).TimeSlice, clock=lambda: clock[-1]),
     )
     task = asyncio.create_task(other())
     await asyncio.sleep(0)

@@ -9,13 +9,13 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from informer import checks
+from informer.core.errors import ContentNotKeptError
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.resource import Resource
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine, Transition
-from informer.errors import ContentNotKeptError
-from informer.listerwatcher import Deleted, Item, ListOptions, WatchOptions
-from informer.objects import KubeObject
-from informer.problems import Problem
-from informer.resource import Resource
+from informer.listerwatcher.protocol import Deleted, Item, ListOptions, WatchOptions
 from informer.testing.virtual import run
 from tests.degraded.support import WIDGETS, Scripted, bad, widget
 
@@ -496,7 +496,7 @@ async def test_without_a_path_the_line_has_no_command(caplog):
 
 
 async def test_list_that_dies_half_way_has_still_logged_what_it_saw(caplog):
-    from informer.listerwatcher import Page
+    from informer.listerwatcher.protocol import Page
 
     source = DegradedListerWatcher(
         Scripted(Page([bad("b")], "1", "t1"), OSError("reset")), checks=[checks.duration("spec.drainTimeout")]

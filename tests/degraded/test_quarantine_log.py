@@ -7,10 +7,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from informer.core.objects import ObjectMeta
+from informer.core.problems import Problem
+from informer.core.quarantined import QuarantinedObject
 from informer.degraded.quarantine_log import QuarantineLog
-from informer.objects import ObjectMeta
-from informer.problems import Problem
-from informer.quarantined import QuarantinedObject
 from tests.support import WIDGETS
 
 KEYS = st.sampled_from([f"k{n}" for n in range(8)])

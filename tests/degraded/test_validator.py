@@ -9,12 +9,12 @@ import pytest
 
 from informer import checks
 from informer.checks import FieldCheck
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.resource import Resource
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.validator import Validator
-from informer.listerwatcher import ListOptions
-from informer.objects import KubeObject
-from informer.problems import Problem
-from informer.resource import Resource
+from informer.listerwatcher.protocol import ListOptions
 from tests.degraded.support import Scripted, bad, widget
 
 BAD = KubeObject.parse(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":"1","size":"1K","count":"x"}}')

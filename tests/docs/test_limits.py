@@ -19,9 +19,10 @@ from informer import (
     waiting,
 )
 from informer.cache import backoff, reflector_state
-from informer.client import batching, body
+from informer.client.http import batching, body
 from informer.codec import raw_json
-from informer.controller import Backoff, LeaderElector, Manager, history
+from informer.controller import Backoff, LeaderElector, Manager
+from informer.controller.writes import history
 from informer.degraded import quarantine_log
 from informer.testing import FakeListerWatcher, run
 from tests.docs.pages import page, tables

@@ -167,7 +167,7 @@ def test_pod_in_a_namespace() -> None:
 
 def test_an_informers_objects_are_read_like_dicts(world: World) -> None:
     """When budgets and pods are objects of the informer package, they should be understood without it being imported."""
-    objects = pytest.importorskip("informer.objects")
+    objects = pytest.importorskip("informer.core.objects")
     import json
 
     world.index.set(objects.KubeObject.parse(json.dumps(budget()).encode()))

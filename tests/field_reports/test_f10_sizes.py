@@ -6,7 +6,7 @@ import inspect
 import tracemalloc
 
 from informer import ApiListerWatcher
-from informer.client.body import Lines
+from informer.client.http.body import Lines
 from informer.testing.faults import End, Exchange, Proceed, Wait
 
 from .world import EV, SILENT, L, W, World

@@ -13,10 +13,10 @@ import atheris
 with atheris.instrument_imports(include=["informer"]):
     from informer.client.lister_watcher import ApiListerWatcher
     from informer.codec import brackets, raw_json
-    from informer.errors import ApiError
-    from informer.fix_commands import pointer
-    from informer.listerwatcher import ListOptions, WatchOptions
-    from informer.problems import excerpt
+    from informer.core.errors import ApiError
+    from informer.core.fix_commands import pointer
+    from informer.core.problems import excerpt
+    from informer.listerwatcher.protocol import ListOptions, WatchOptions
 
 from informer.testing.virtual import VirtualTimeLoop
 from tests.hostile.bytes import WIDGETS, Client

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from informer import DegradedListerWatcher, SharedInformer, checks
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing import FakeListerWatcher
 
 ROOT = Path(__file__).parents[2]

@@ -22,7 +22,7 @@ from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, Refusa
 from informer import SharedInformer
 from informer.cache.backoff import Backoff
 from informer.controller._metrics import ControllerMetrics, count_leader
-from informer.metrics import observe
+from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
 
@@ -174,7 +174,7 @@ def test_results_in_alerts(result: str) -> None:
 def test_staleness() -> None:
     """When an alert and the pages name the seconds after which an informer is stale, they should be the informer's."""
     from informer import InformerOptions
-    from informer.timeouts import WATCH_GRACE
+    from informer.listerwatcher.timeouts import WATCH_GRACE
 
     stale = f"{2 * InformerOptions().watch_timeout + WATCH_GRACE:g}"
     assert f"informer_seconds_since_contact > {stale}" in ALERTS.read_text()

@@ -24,7 +24,7 @@ from informer import (
     SyncError,
     WatchOptions,
 )
-from informer.client.api_client import send
+from informer.client.http.api_client import send
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.servers import OwnServer, own_server
 from tests.real.watching import Counting, followed

@@ -14,7 +14,7 @@ from attrs import Factory, define
 
 from eviction import Outcome, PodRef, RefusalKind, evict
 from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, WatchOptions
-from informer.client.api_client import send
+from informer.client.http.api_client import send
 from informer.testing import FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_client
 from tests.security.tls import Authority, tls_front

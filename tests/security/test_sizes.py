@@ -95,7 +95,7 @@ async def test_a_list_without_end(answer: str):
     if answer == "headers" and Version(aiohttp.__version__) < Version("3.13.4"):
         pytest.skip("aiohttp before 3.13.4 reads any number of headers")
     endless = Endless(*LISTS[answer])
-    with mock.patch("informer.client.body.PAGE_BYTES", 4 * MIB):
+    with mock.patch("informer.client.http.body.PAGE_BYTES", 4 * MIB):
         async with endless.source() as source:
             with pytest.raises(ApiError) as refused:
                 await source.list(ListOptions())
@@ -134,7 +134,9 @@ async def test_errors_do_not_keep_answers():
         for name, answer in answers.items():
             server.faults.add(match("list"), answer, times=6)
             errors: list[ApiError] = []
-            with mock.patch("informer.client.body.PAGE_BYTES", len(body) // 2 if name == "too large" else len(body)):
+            with mock.patch(
+                "informer.client.http.body.PAGE_BYTES", len(body) // 2 if name == "too large" else len(body)
+            ):
                 for attempt in range(6):
                     try:
                         await source.list(ListOptions())
@@ -159,10 +161,10 @@ async def test_a_page_that_is_just_small_enough():
     async with FakeApiServer([PODS]) as server, server.api_client() as client:
         server.faults.add(match("list"), faults.Answer(200, body), times=2)
         source = ApiListerWatcher(client, PODS)
-        with mock.patch("informer.client.body.PAGE_BYTES", len(body)):
+        with mock.patch("informer.client.http.body.PAGE_BYTES", len(body)):
             assert len((await source.list(ListOptions())).items) == 100
         with (
-            mock.patch("informer.client.body.PAGE_BYTES", len(body) - 1),
+            mock.patch("informer.client.http.body.PAGE_BYTES", len(body) - 1),
             pytest.raises(ApiError, match=f"larger than {len(body) - 1} bytes"),
         ):
             await source.list(ListOptions())

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from attrs import Factory, define
 
 from informer import Resource
-from informer.objects import make_key
+from informer.core.objects import make_key
 from informer.testing import End, FakeApiServer, faults, match
 from tests.faults.play import FAULTS, POISON
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing import FakeApiServer
 
 from .conftest import WIDGETS, Http, widget

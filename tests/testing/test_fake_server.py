@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 from kubernetes_asyncio.client import Configuration, CoreV1Api
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing import End, FakeApiServer, StatusError, SubresourceCall, faults, match, run
 from tests.processes import finished
 

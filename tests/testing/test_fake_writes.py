@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing import FakeApiServer, FakeCluster, StatusError, now
 
 from .conftest import CLUSTERS, PODS, WIDGETS, Http, event, widget

@@ -7,10 +7,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from informer.errors import ApiError
-from informer.listerwatcher import Bookmark, Deleted, Event, Item, ListerWatcher, ListOptions, WatchOptions, Withheld
-from informer.objects import KubeObject, ObjectMeta
-from informer.quarantined import QuarantinedObject
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject, ObjectMeta
+from informer.core.quarantined import QuarantinedObject
+from informer.listerwatcher.protocol import (
+    Bookmark,
+    Deleted,
+    Event,
+    Item,
+    ListerWatcher,
+    ListOptions,
+    WatchOptions,
+    Withheld,
+)
 from informer.testing import FakeListerWatcher, now, run
 
 from .conftest import CLUSTERS, WIDGETS

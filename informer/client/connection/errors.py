@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from informer.errors import InformerError
+from informer.core.errors import InformerError
 
 
 class ConfigError(InformerError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 
 Json = Mapping[str, Any]
 Cause = tuple[str, str, str]

@@ -10,7 +10,7 @@ from typing import Any, Final, TypeAlias
 
 from attrs import frozen
 
-from informer.selectors import compile_field_selector, compile_label_selector
+from informer.core.selectors import compile_field_selector, compile_label_selector
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import encode, encode_metadata

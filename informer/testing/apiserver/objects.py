@@ -15,7 +15,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from attrs import Factory, define, field, frozen
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, encoding, metadata, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
 from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from attrs import define, field
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 
 _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})  # as Go reads a bool
 _VERBS: Final = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from attrs import Factory, define
 
-from informer.resource import Resource
+from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, discovery
 from informer.testing.apiserver.exchange import Exchange
 from informer.testing.apiserver.objects import Objects, Served, Subresource

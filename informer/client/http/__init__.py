@@ -1,0 +1,3 @@
+"""Sends one request through the caller's client and reads its answer from aiohttp."""
+
+from __future__ import annotations

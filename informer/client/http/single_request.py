@@ -1,0 +1,106 @@
+"""One request whose answer is one object: what a controller, a leader election or an eviction sends."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from attrs import frozen
+
+from informer.client.http import api_client, credentials, transport
+
+
+@frozen(repr=False)  # the body may be a Secret
+class Reply:
+    """The server's answer. `content` is None for a refusal whose body was cut off."""
+
+    status: int
+    headers: Mapping[str, str]
+    content: bytes | None
+
+    def checked(self, what: str, *, sensitive: bool = False) -> bytes:
+        """Return the body, or raise the ApiError for a refusal of the request `what`."""
+        content = self.content or b""
+        if 200 <= self.status < 300:
+            return content
+        head = content[: transport.ERROR_BYTES]
+        raise transport.status_error(what, self.status, head, self.headers, sensitive=sensitive)
+
+
+async def request(
+    api: Any,
+    method: str,
+    path: str,
+    *,
+    timeout: float,  # noqa: ASYNC109 - for the whole answer, and part of the error's text
+    body: Mapping[str, Any] | bytes | None = None,
+    content_type: str = "application/json",
+    query: Mapping[str, str] | None = None,
+    sensitive: bool = False,
+) -> bytes:
+    """Send one request, and once more with a fresh token if the server refuses the old one; returns the body of the answer.
+
+    Args:
+        api: An `ApiClient` of either client.
+        method: Such as `PATCH`.
+        path: From the server's root.
+        timeout: Seconds until the answer is complete.
+        body: Sent as JSON; bytes as they are, for which the content type must not be one of JSON.
+        content_type: Of the body.
+        query: Plain text.
+        sensitive: An error must not quote what the server says of the object's content.
+
+    Raises:
+        ApiError: The server refused, or did not answer in time.
+    """
+    what = f"{method} {path}"
+    with transport.errors_as_api_error(what, timeout):
+        reply = await exchange(
+            api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
+        )
+    return reply.checked(what, sensitive=sensitive)
+
+
+async def exchange(
+    api: Any,
+    method: str,
+    path: str,
+    *,
+    timeout: float,  # noqa: ASYNC109 - as above
+    body: Mapping[str, Any] | bytes | None = None,
+    content_type: str = "application/json",
+    query: Mapping[str, str] | None = None,
+    sensitive: bool = False,
+) -> Reply:
+    """As `request`, for a caller that reads refusals itself: any status is returned, and the client's errors pass unchanged."""
+    headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
+
+    async def send() -> Reply:
+        async with asyncio.timeout(timeout):
+            response = await api_client.send(
+                api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
+            )
+            return Reply(response.status, response.headers, await _read(response))
+
+    token = credentials.token_of(api)
+    reply = await send()
+    if reply.status != 401:
+        return reply
+    with suppress(credentials.NoFreshTokenError):
+        await credentials.refresh(api, token)
+    # Once only: some plugins make another token each time, whatever the server says of them.
+    return reply if credentials.token_of(api) == token else await send()
+
+
+async def _read(response: Any) -> bytes | None:
+    try:
+        content: bytes = await response.read()
+    except BaseException as error:
+        response.close()
+        if response.status < 300 or not isinstance(error, Exception):
+            raise
+        return None
+    response.release()
+    return content

@@ -1,0 +1,248 @@
+"""One GET at a time over the caller's `ApiClient`: checked status, our own deadlines, errors as ApiError.
+
+aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `ApiClient` has paid already.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import socket
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
+from email.utils import parsedate_to_datetime
+from typing import Any
+
+from informer.client.http import api_client, read_buffer
+from informer.client.http.redirects import RedirectedError
+from informer.codec import raw_json
+from informer.core.errors import ApiError
+from informer.listerwatcher import timeouts
+
+ERROR_BYTES = 64 << 10
+"""How much of an error body is read."""
+_MESSAGE_CHARACTERS = 1000
+_REASON_CHARACTERS = 100
+
+
+@contextmanager
+def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
+    """Turn what the client raises into an ApiError that names the request; `seconds` is for a TimeoutError's text."""
+    import aiohttp  # noqa: PLC0415 - see the module's docstring
+
+    try:
+        yield
+    except aiohttp.ServerTimeoutError as error:
+        hint = "each open watch holds one of the client's connections, see connection_pool_maxsize"
+        message = f"{what}: no connection within {timeouts.CONNECT:g} s ({hint}): {_describe(error)}"
+        raise ApiError(message, reason="Timeout") from error
+    except TimeoutError as error:
+        raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
+    except aiohttp.ClientResponseError as error:
+        # Not as the cause: it carries the request with its headers, the token among them, and shows them in its repr.
+        raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from None
+    except aiohttp.ClientPayloadError as error:  # its own text names a 400 that was not sent
+        raise ApiError(f"{what}: the connection broke in the middle of the answer", reason="ConnectionError") from error
+    except (aiohttp.ClientError, OSError) as error:
+        raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from error
+    except ApiError:
+        raise
+    except RedirectedError as error:
+        raise ApiError(f"{what}: {_one_line(str(error))}", status=error.status, reason="Redirected") from None
+    except Exception as error:
+        if (refused := api_client.refusal(error)) is None:
+            raise
+        raise status_error(what, refused[0], b"", refused[1]) from error
+
+
+@asynccontextmanager
+async def get(
+    api: Any,
+    path: str,
+    query: Mapping[str, str],
+    *,
+    what: str,
+    first_byte: float,
+    headers: Mapping[str, str],
+    sensitive: bool = False,
+) -> AsyncIterator[Any]:
+    """A GET whose answer is 200. Leaving the context never leaves a half-read connection behind.
+
+    A redirect is an error. An API server has none for a LIST or WATCH, so it is a proxy's login page or a takeover, and what
+    stands at its end must not become the cache, nor get what the request carries.
+
+    The deadlines are timers of our own: aiohttp's `sock_read` does not fire in every state of a connection.
+
+    Raises:
+        ApiError: any other status, no answer within `first_byte` seconds, or no connection.
+    """
+    import aiohttp  # noqa: PLC0415 - see the module's docstring
+
+    limits = aiohttp.ClientTimeout(total=None, connect=timeouts.CONNECT, sock_connect=timeouts.CONNECT)
+    headers = {"Accept": "application/json", **headers}
+    with errors_as_api_error(what, first_byte):
+        async with asyncio.timeout(first_byte):
+            response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
+    try:
+        _keep_alive(response)
+        if response.status != 200:
+            body = await _read_some(response)
+            error = status_error(what, response.status, body, response.headers, sensitive=sensitive)
+            del body  # some print the local variables of a traceback, and a proxy may repeat the client's credentials
+            raise error
+        yield response
+    finally:
+        # A connection may be used again only when its answer has been read to the end.
+        if response.content.at_eof():
+            response.release()
+        else:
+            read_buffer.drop_unread(response)
+            response.close()
+
+
+@contextmanager
+def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
+    """Close the connection after so many seconds; a reader of the response then gets an ApiError."""
+
+    def expire() -> None:
+        message = f"{what}: the server did not end the watch; the connection seems dead after {seconds:.0f} s"
+        response.content.set_exception(ApiError(message, reason="Timeout"))
+        response.close()
+
+    timer = asyncio.get_running_loop().call_later(seconds, expire)
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+def status_error(
+    what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False
+) -> ApiError:
+    """Make an error of any answer that was not hoped for: a Status in JSON, or any text; of `sensitive` ones no such text."""
+    status = raw_json.read_status(body)
+    waits = [wait for wait in (_retry_after(headers), status.retry_after if status else None) if wait is not None]
+    retry_after = max(waits, default=None)
+    if status is None and http_status == 200:
+        # It may be a piece of anything, an object's content included: only enough of it to recognise a proxy's page.
+        shown = raw_json.excerpt(body, 40) if body.lstrip()[:1] == b"<" else f"{len(body)} bytes that are no JSON"
+        return ApiError(f"{what}: unreadable answer: {shown}", reason="UnreadableAnswer", retry_after=retry_after)
+    if status is None:
+        text = (
+            f"{len(body)} bytes that are no Status"
+            if sensitive
+            else _one_line(body.decode("utf-8", "replace")) or "an empty answer"
+        )
+        reason = _REASONS.get(http_status, "")
+        return ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
+    return from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
+
+
+def from_status(
+    what: str,
+    status: raw_json.Status,
+    *,
+    http_status: int = 200,
+    retry_after: float | None = None,
+    sensitive: bool = False,
+) -> ApiError:
+    """A Status as an exception; inside an answer of 200 its own code counts."""
+    code = http_status if http_status != 200 else status.code or 500
+    message = _QUOTED.sub("(not shown: the resource is sensitive)", status.message) if sensitive else status.message
+    return ApiError(
+        f"{what}: {_one_line(message) or 'no message'}",
+        status=code,
+        reason=_one_line(status.reason)[:_REASON_CHARACTERS] or _REASONS.get(code, ""),
+        causes=status.causes,
+        retry_after=retry_after if retry_after is not None else status.retry_after,
+    )
+
+
+# Reasons the API server gives, for answers that come without one: from proxies, and 429 as plain text.
+_REASONS = {
+    400: "BadRequest",
+    401: "Unauthorized",
+    403: "Forbidden",
+    404: "NotFound",
+    405: "MethodNotAllowed",
+    410: "Expired",
+    429: "TooManyRequests",
+    500: "InternalError",
+    503: "ServiceUnavailable",
+    504: "Timeout",
+}
+
+
+def _retry_after(headers: Mapping[str, str]) -> float | None:
+    """Seconds, or an HTTP date, which is read against the response's own Date: our clock may differ."""
+    text = headers.get("Retry-After", "").strip()
+    if text.isascii() and text.isdigit():
+        return float(text[:9])
+    try:
+        seconds = (parsedate_to_datetime(text) - parsedate_to_datetime(headers.get("Date", ""))).total_seconds()
+    except (TypeError, ValueError, OverflowError):
+        return None
+    return max(0.0, seconds)
+
+
+async def _read_some(response: Any) -> bytes:
+    """The text of an error, as much as there is: the status alone tells what to do."""
+    import aiohttp  # noqa: PLC0415 - see the module's docstring
+
+    body = bytearray()
+    try:
+        async with asyncio.timeout(timeouts.ERROR_BODY):
+            while len(body) < ERROR_BYTES and (chunk := await response.content.readany()):
+                body += chunk
+    except (TimeoutError, OSError, aiohttp.ClientError):
+        pass
+    return bytes(body[:ERROR_BYTES])
+
+
+def transport_of(response: Any) -> Any:
+    """The asyncio transport of an answer; None once it has given up its connection."""
+    return None if response.connection is None else response.connection.transport
+
+
+def socket_of(transport: Any) -> Any:
+    """The socket of a transport; None once it is closing."""
+    return None if transport is None or transport.is_closing() else transport.get_extra_info("socket")
+
+
+def _keep_alive(response: Any) -> None:
+    """Let the kernel notice a peer that vanished (half-open connections behind proxies, kubernetes#65012)."""
+    sock = socket_of(transport_of(response))
+    if sock is None:
+        return
+    with suppress(OSError):  # the connection may be gone already, or be no TCP
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 3)):
+            if hasattr(socket, name):  # not every platform has all three
+                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+# What Go's JSON decoders quote of the bytes they cannot read, and the server of a patched object or an applied value.
+_QUOTED = re.compile(
+    r"error found in #\d+ byte of .*|parsing \d+ .*|invalid character .*|(?<=patch: )Invalid value: .*|&(?:value\.|\{).*",
+    re.DOTALL,
+)
+# Credentials that a proxy or an exception may repeat: in a URL, or as the value of a header.
+_CREDENTIALS = re.compile(
+    r"(?<=://)[^/@\s]+(?=@)|(?<=\bbearer )\s*[^\s\"',;<>]+|(?<=\bbasic )\s*[A-Za-z0-9+/=]{8,}", re.IGNORECASE
+)
+
+
+def _describe(error: BaseException) -> str:
+    text = _one_line(str(error))
+    reset = getattr(error, "os_error", None)
+    if isinstance(reset, OSError) and not reset.strerror:
+        # aiohttp writes "[None]" for a connection that ends in the middle of the handshake.
+        text = f"{text.removesuffix(' [None]')} [{_describe(reset)}]"
+    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def _one_line(text: str) -> str:
+    """Printable, one line, bounded: what a server says ends up in log lines."""
+    clean = "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARACTERS + 1])
+    clean = _CREDENTIALS.sub("***", " ".join(clean.split()))
+    return clean if len(text) <= _MESSAGE_CHARACTERS else f"{clean[:_MESSAGE_CHARACTERS]}…"

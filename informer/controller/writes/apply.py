@@ -1,0 +1,277 @@
+"""Server-side apply: decide on the known state of an object, and let the server refuse the write if that state is out of date."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from base64 import b64encode
+from collections.abc import Mapping
+from typing import Any
+
+from informer.codec.raw_json import decode_json
+from informer.controller.failures import DeletedError, replaced
+from informer.controller.writes import managed_fields, ownership
+from informer.controller.writes.history import Record
+from informer.controller.writes.merge_patch import encode
+from informer.controller.writes.owner_references import (
+    Reference,
+    defer_owner,
+    identity,
+    own_reference,
+    references_of,
+    require_namespace_of_owner,
+    safe_references,
+)
+from informer.controller.writes.quarrel import Quarrel
+from informer.controller.writes.run_writer import RunWriter
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+
+# The clients would write JSON with escapes that a YAML reader refuses, such as those of an emoji; of another type they take bytes.
+_APPLY = "application/apply-patch+yaml; charset=utf-8"
+_ONLY_CREATE = "1"
+"""A version that no object has. The server ignores the version when an apply creates."""
+_EXACT_ATTEMPTS = 5
+"""After so many conflicts the object is too busy for its version to be matched. Its owners are read instead."""
+_BLOCKING_REFUSALS = ("cannot set blockOwnerDeletion", "cannot set an ownerRef")
+_BLOCKING_RETRY_SECONDS = 600.0
+
+
+class Apply:
+    """One call of `Context.apply` or `Context.get_or_create`.
+
+    Attributes:
+        key: The key of the object.
+        digest: A hash of the call.
+    """
+
+    def __init__(
+        self,
+        run: RunWriter,
+        resource: Resource,
+        body: Mapping[str, Any],
+        *,
+        owned: bool,
+        adopt: bool | None,
+        shared: bool,
+    ) -> None:
+        metadata = dict(body.get("metadata") or {})
+        if not metadata.get("name"):
+            raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
+        self.key = run.key_of(resource, metadata["name"], metadata.get("namespace") or "")
+        if resource.namespaced:
+            metadata["namespace"] = self.key.rpartition("/")[0]
+        self._run, self._resource, self._adopt, self._shared = run, resource, adopt, shared
+        # A deep copy: it is sent later, and another run may have filled the same template by then.
+        text = encode({**body, "metadata": metadata})
+        self._body = _without_string_data(resource, decode_json(text))
+        self._is_own_object = (resource, self.key) == (run.resource, run.object.key)
+        # An object that owned itself would wait for itself in a foreground deletion.
+        self._adds_owner = owned and not shared and "ownerReferences" not in metadata and not self._is_own_object
+        if self._adds_owner:
+            require_namespace_of_owner(resource, self.key, run.object.key)
+        is_empty = _is_only_a_name(self._body)
+        self._withdraws = shared and is_empty
+        # A guarded write depends on whose object it is, so it carries the version on which that was decided.
+        self._guarded = self._adds_owner or bool(references_of(body)) or (adopt is False and not is_empty)
+        self._preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
+        name = run.writer.name
+        self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
+        self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
+        self.digest = hash((text, self._adds_owner))
+
+    async def apply(self) -> KubeObject:
+        """Bring the object to the state of the body."""
+        known = self._run.find(self._resource, self.key)
+        if known and self._is_unchanged(known):
+            return known
+        self._uid = self._uid or (known.uid if known else "")
+        known, conflicts = await self._first_state(known), 0
+        while (result := self._result_without_write(known)) is None:
+            unasked = await self._check_ownership(known)
+            # A finalizer must match the version: its owner is being deleted, so a read would drop the reference.
+            exact = self._guarded and (known is None or conflicts < _EXACT_ATTEMPTS or self._run.finalizing)
+            known, written = await self._write(known, exact=exact)
+            if known and written:
+                if unasked:
+                    ownership.report_adoption(self._run, self._resource, self.key)
+                return known
+            conflicts += 1
+        return result
+
+    async def get_or_create(self) -> KubeObject:
+        """Return the object that is there, or create it."""
+        self._manager, self._preconditions = ownership.creator_name(self._run), {}
+        self.digest = 0  # a generated body differs each time, and is still the same write
+        known, last = self._run.find(self._resource, self.key), self._last()
+        if managed_fields.is_partial(known) if known else last:
+            known = await self._read()
+        while known is None:
+            known, _ = await self._write(None, exact=True)
+        await ownership.require_no_earlier_owner(self._run, self._resource, known)
+        return known
+
+    # ------------------------------------------------------------------ before the write
+
+    def _last(self) -> Record | None:
+        return self._run.history.last((self._resource, self.key, self._manager))
+
+    async def _first_state(self, known: KubeObject | None) -> KubeObject | None:
+        """Return the state to decide on first. The server is asked only where it would not refuse a wrong guess."""
+        if known is None and (self._withdraws or self._is_own_object):  # these must not create it
+            return await self._read()
+        if not self._guarded:
+            return known
+        if self._preconditions:
+            return await self._read()
+        if known is None:
+            return last.uncached if (last := self._last()) else None
+        # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
+        only_controller = [one.controller for one in known.metadata.owner_references] == [True]
+        return known if only_controller or managed_fields.entries(known) else await self._read()
+
+    def _is_unchanged(self, known: KubeObject) -> bool:
+        """True when the last apply had this body, and its fields are as it left them."""
+        last = self._last()
+        if last is None or (last.digest, last.uid) != (self.digest, known.uid):
+            return False
+        if last.version == known.resource_version:
+            return known is not last.uncached  # that is only a guess, and proves no write needless
+        now = managed_fields.fingerprint(known, self._manager, self._body)
+        if now is None or last.fingerprint is None:
+            return False
+        if managed_fields.is_partial(known):  # the fields alone suffice where no other key applies under this name
+            return (self._adds_owner or self._shared) and now[0] == last.fingerprint[0]
+        return now == last.fingerprint
+
+    def _result_without_write(self, known: KubeObject | None) -> KubeObject | None:
+        """Return the result of the call if this state needs no write. Raises if the object that was meant is gone."""
+        if known:
+            if self._uid not in {"", known.uid}:
+                raise replaced(f"{self._resource} {self.key}")
+            return known if self._is_unchanged(known) else None
+        if self._is_own_object:
+            raise DeletedError(f"{self._resource} {self.key} not found", status=404, reason="NotFound")
+        return KubeObject.parse(encode(self._body)) if self._withdraws else None
+
+    async def _check_ownership(self, known: KubeObject | None) -> bool:
+        """Raise if the object must be left alone. Returns True for a take-over that the author has not asked for."""
+        if known is None or not self._guarded:
+            return False
+        wanted, last = await self._wanted_owners(), self._last()
+        adopts = await ownership.needs_adoption(
+            self._run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
+        )
+        return adopts and self._adopt is None and not (last and last.uid == known.uid)
+
+    async def _wanted_owners(self) -> list[Reference]:
+        if self._adds_owner:
+            return [await own_reference(self._run)]
+        return [one for one in references_of(self._body) if identity(one)]
+
+    async def _safe_owners(self, wanted: list[Reference], known: KubeObject | None, *, exact: bool) -> list[Reference]:
+        others = {one["uid"] for one in references_of(known)} - {one["uid"] for one in wanted}
+        removes = known and any(uid in str(managed_fields.applied(known).get(self._manager)) for uid in others)
+        keeps = exact and not removes
+        return await safe_references(self._run, self._resource, self.key, wanted, known, keeps_owners=keeps)
+
+    # ------------------------------------------------------------------ requests
+
+    async def _read(self) -> KubeObject | None:
+        return await self._run.writer.read_by_patch(self._resource, self.key)
+
+    async def _write(self, known: KubeObject | None, *, exact: bool) -> tuple[KubeObject | None, bool]:
+        """Make one attempt. Returns the present state, and False if the write was refused because `known` is out of date."""
+        wanted = await self._wanted_owners()
+        owners = await self._safe_owners(wanted, known, exact=exact)
+        try:
+            found = await self._send(known, owners, exact=exact)
+        except ApiError as error:
+            if error.status != 409 or error.retry_after or "resourceVersion" in self._preconditions:
+                raise
+            present = await self._read()
+            if (present and present.resource_version) == (known and known.resource_version):
+                raise
+            return present, False
+        self._remember(known, found, wanted)
+        return found, True
+
+    async def _send(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
+        """Apply with `blockOwnerDeletion`, unless the server refuses that to this account, as OpenShift may."""
+        if not (self._adds_owner and owners):
+            return await self._request(known, owners, exact=exact)
+        run, now = self._run, asyncio.get_running_loop().time()
+        blocking: Reference = {**owners[0], "blockOwnerDeletion": True}
+        case = (run.resource, self._resource, known is not None)
+        refused = now - run.writer.blocking_refused.get(case, -math.inf) < _BLOCKING_RETRY_SECONDS
+        if refused and blocking not in references_of(known):
+            return await self._request(known, owners, exact=exact)
+        try:
+            return await self._request(known, [blocking], exact=exact)
+        except ApiError as error:
+            if error.status != 403 or not any(text in error.message for text in _BLOCKING_REFUSALS):
+                raise
+        found = await self._request(known, await self._safe_owners(owners, known, exact=exact), exact=exact)
+        run.writer.blocking_refused[case] = now
+        run.writer.warn_once(
+            f"the server refuses blockOwnerDeletion, so a foreground deletion of {run.resource} may not wait for what they own."
+            f" To fix it, allow `update` on {run.resource.plural}/finalizers, and `delete` on owned objects that exist already"
+        )
+        return found
+
+    async def _request(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
+        resource, metadata = self._resource, dict(self._body["metadata"])
+        if owners:
+            metadata["ownerReferences"] = owners
+        elif metadata.get("ownerReferences"):
+            del metadata["ownerReferences"]
+        if known:
+            metadata["uid"] = known.uid
+        if exact:
+            metadata["resourceVersion"] = known.resource_version if known else _ONLY_CREATE
+        head = {"apiVersion": resource.api_version, "kind": await self._run.writer.kind_of(resource)}
+        body = encode({**head, **self._body, "metadata": metadata | self._preconditions})
+        # `FakeApiServer.role` tells by a creation without force that the operator adopts nothing.
+        force = known is not None or self._adopt is not False
+        query = {"fieldManager": self._manager, "force": str(force).lower()}
+        return await self._run.patch(resource, self.key, body, content_type=_APPLY, query=query)
+
+    # ------------------------------------------------------------------ after the write
+
+    def _remember(self, before: KubeObject | None, after: KubeObject, wanted: list[Reference]) -> None:
+        run, resource, history = self._run, self._resource, self._run.history
+        cached = any(informer.selects(after) for informer in run.writer.caches(resource))
+        record = Record(
+            self.digest,
+            after.uid,
+            after.resource_version,
+            managed_fields.fingerprint(after, self._manager, self._body),
+            None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
+        )
+        target = (resource, self.key, self._manager)
+        repeated = history.add(target, record)
+        if repeated and repeated.uid != after.uid:
+            history.quarrels.append(Quarrel.deleted_again(resource, self.key))
+        elif repeated and before:
+            body = {**self._body, "metadata": {**self._body["metadata"], "ownerReferences": wanted}}
+            history.quarrels += Quarrel.find(resource, body, before, after, "" if self._shared else self._manager)
+        if references_of(self._body):
+            history.add_owners(after)
+        if run.finalizing:
+            defer_owner(run, target, after, wanted, created=before is None)
+
+
+def _is_only_a_name(body: Mapping[str, Any]) -> bool:
+    return body.keys() <= {"apiVersion", "kind", "metadata"} and body["metadata"].keys() <= {"name", "namespace"}
+
+
+def _without_string_data(resource: Resource, body: dict[str, Any]) -> dict[str, Any]:
+    """Move the `stringData` of a Secret into `data`. The server does too, but then notes no manager for those keys."""
+    if (resource.group, resource.plural) != ("", "secrets"):
+        return body
+    for name, text in (body.pop("stringData", None) or {}).items():
+        if not isinstance(text, str | None):
+            raise TypeError(f"stringData[{name!r}] of a Secret must be a string, not {type(text).__name__}")
+        body["data"] = {**(body.get("data") or {}), name: b64encode((text or "").encode()).decode()}
+    return body

@@ -1,0 +1,87 @@
+"""Decides whether an object that exists is the operator's to write."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+from informer.controller.failures import RetryError
+from informer.controller.writes.managed_fields import applied, manager_name
+from informer.controller.writes.owner_references import Reference, identity, own_reference, references_of
+from informer.controller.writes.run_writer import RunWriter
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+
+_log = logging.getLogger("informer.controller")
+
+
+def creator_name(run: RunWriter) -> str:
+    """Return the field manager of `get_or_create`. Under the operator's name, a later apply would remove what it has set."""
+    return manager_name(run.writer.name, "created")
+
+
+def controller_of(references: Sequence[Reference]) -> Reference | None:
+    """Return the reference to the controlling owner."""
+    return next((one for one in references if one.get("controller")), None)
+
+
+async def require_no_earlier_owner(run: RunWriter, resource: Resource, obj: KubeObject) -> None:
+    """Raise RetryError if an object is about to be deleted with an owner that had the name of the run's object."""
+    owner = controller_of(references_of(obj))
+    if owner and owner["uid"] != run.object.uid and identity(owner)[:3] == identity(await own_reference(run))[:3]:
+        raise RetryError(
+            f"{resource} {obj.key} still belongs to an earlier {owner['kind']} {owner['name']}, with which it goes"
+        )
+
+
+async def needs_adoption(
+    run: RunWriter,
+    resource: Resource,
+    obj: KubeObject,
+    wanted: Sequence[Reference],
+    *,
+    adopt: bool | None,
+    shared: bool,
+) -> bool:
+    """True when an apply with these owner references takes over an object that the operator has not made.
+
+    Raises:
+        ValueError: It must not be taken over.
+        RetryError: It is about to be deleted with an earlier owner.
+    """
+    if obj.uid == run.object.uid:
+        return False
+    if owner := controller_of(references_of(obj)):
+        ours = owner["uid"] == run.object.uid or (
+            owner["uid"] in {one["uid"] for one in wanted}
+            and (adopt is not False or _has_applied(run, obj, shared=shared))
+        )
+        if ours or (adopt is not False and not controller_of(wanted)):  # a further owner takes nothing away
+            return False
+        await require_no_earlier_owner(run, resource, obj)
+        raise ValueError(f"{resource} {obj.key} belongs to another controller: {owner['kind']} {owner['name']}")
+    if _has_applied(run, obj, shared=shared):
+        return False
+    if adopt is False:
+        raise ValueError(
+            f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
+            " Delete it, choose another name, or pass adopt=True to take it over"
+        )
+    return True
+
+
+def _has_applied(run: RunWriter, obj: KubeObject, *, shared: bool) -> bool:
+    """True when the operator holds applied fields. A share entitles to further shares, but not to the object."""
+    name = run.writer.name
+    return any(one in {name, creator_name(run)} or (shared and one.startswith(f"{name}/")) for one in applied(obj))
+
+
+def report_adoption(run: RunWriter, resource: Resource, key: str) -> None:
+    """Log and record that an object was taken over, although the author has not said so."""
+    text = (
+        f"took over {resource} {key}, which this operator had not made; it will be deleted with its owner."
+        " Pass adopt=False to apply() to leave such objects alone, or adopt=True if this is intended"
+    )
+    extra = {"controller": run.controller, "key": run.object.key}
+    _log.warning("controller %s: %s %s", run.controller, run.object.key, text, extra=extra)
+    run.event("Adopted", text, warning=True)

@@ -1,0 +1,109 @@
+"""Problems of one object, as values that are safe to log: short, printable, and never a secret."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from typing import TypeAlias
+
+from attrs import field, frozen
+
+Path: TypeAlias = tuple[str | int, ...]
+
+_VALUE_LIMIT = 120
+_REASON_LIMIT = 400
+# Go writes `<`, `>` and `&` as escapes. The last alternative takes a pair of backslashes, after which nothing is escaped.
+_ESCAPE = re.compile(r"\\(?:u00([2-7][0-9a-fA-F])|.)", re.DOTALL)
+_DECODED = 6 * _VALUE_LIMIT  # longer ones do not fit even if they are nothing but escapes
+
+
+def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
+    """Return any text as one short line of printable ASCII; a JSON text that fits stays an equal JSON text.
+
+    Characters beyond ASCII come as JSON escapes: they may turn the reading direction or look like others.
+    """
+    head = text[:limit]
+    if not (head.isascii() and head.isprintable()):
+        head = "".join(c if " " <= c <= "~" else json.dumps(c).strip('"') for c in head).replace("\x7f", "\\u007f")
+    if len(text) <= limit and len(head) <= limit:
+        return head
+    return f"{head[:limit]}... ({len(text)} characters)"
+
+
+def _path(parts: Iterable[str | int]) -> Path:
+    """The path as a tuple. What is none is refused where a check makes it, and not when the log wants to name it."""
+    path = tuple(parts)
+    if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
+        raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
+    return path
+
+
+def readable(text: str) -> str:
+    """A JSON text whose escapes of printable ASCII are the characters themselves, as far as they can be; a long one as it is."""
+    return _ESCAPE.sub(_readable, text) if len(text) <= _DECODED else text
+
+
+def _short_value(text: str) -> str:
+    return excerpt(readable(text))
+
+
+def _readable(escape: re.Match[str]) -> str:
+    """The character of a JSON escape that need not be one; the text stays an equal JSON text."""
+    character = chr(int(escape[1], 16)) if escape[1] else ""
+    return character if character.isprintable() and character not in {"", '"', "\\"} else escape[0]
+
+
+def _short_reason(text: str) -> str:
+    return excerpt(text, _REASON_LIMIT)
+
+
+@frozen
+class Problem:
+    """One offending field.
+
+    The texts are made short and printable here, so they can stand in a log line as they are.
+
+    Attributes:
+        path: where, such as `("spec", "groups", 1, "tenant")`; empty when the decoder does not tell.
+        value: the offending value as JSON text, never dropped for being falsy; shortened when long, and then no JSON any
+            more. Empty when there is none: the field is missing, or its resource is sensitive.
+        reason: why it is refused.
+        expected: what would be accepted, as a few words: `a duration such as 10m`.
+        expected_is_constant: `expected` is the same for every object, so a sensitive one may show it, too.
+
+    Raises:
+        TypeError: the path is one string, or has something else than strings and integers in it.
+    """
+
+    path: Path = field(converter=_path)
+    value: str = field(converter=_short_value)
+    reason: str = field(converter=_short_reason)
+    expected: str = field(default="", converter=_short_reason)
+    expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
+
+    @property
+    def path_text(self) -> str:
+        """The path as people write it: `spec.groups[1].tenant`, `spec.limits["example.test/gpu"]`."""
+        return path_text(self.path)
+
+    def __str__(self) -> str:
+        shown = self.path_text + (f" is {self.value}" if self.value else "")
+        text = f"{excerpt(shown, _REASON_LIMIT)}: {self.reason}" if shown else self.reason
+        return f"{text} (expected: {self.expected})" if self.expected else text
+
+
+_PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")
+
+
+def path_text(path: Path) -> str:
+    """The text form of a path; names that are not plain stand in brackets, as JSON."""
+    text = ""
+    for part in path:
+        if isinstance(part, int):
+            text += f"[{part}]"
+        elif _PLAIN_NAME.fullmatch(part):
+            text += f".{part}" if text else part
+        else:
+            text += f"[{json.dumps(part)}]".replace("\x7f", "\\u007f")
+    return text

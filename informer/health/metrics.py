@@ -1,0 +1,170 @@
+"""Prometheus metrics of informers, on a registry that is passed in. Labels name the informer, never an object.
+
+prometheus-client is imported only when there is a registry.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Protocol
+
+from attrs import define, field
+
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
+
+    from informer.health.status import Health
+
+
+class Observed(Protocol):
+    """An informer, as the gauges read it at each scrape."""
+
+    @property
+    def health(self) -> Health:
+        """Its present health."""
+        ...
+
+    @property
+    def size(self) -> int:
+        """Objects in the store."""
+        ...
+
+    @property
+    def backlog(self) -> int:
+        """The longest backlog of any handler."""
+        ...
+
+
+class Recorder:
+    """Counts nothing: the recorder of an informer without a registry."""
+
+    def request(self, verb: str, outcome: str) -> None:
+        """Count a LIST or WATCH that ended."""
+
+    def event(self, kind: str, count: int = 1) -> None:
+        """Count changes of a kind that reached the store."""
+
+    def undecodable(self, count: int = 1) -> None:
+        """Count objects that are bad, or have no usable key."""
+
+    def merged(self, count: int) -> None:
+        """Count changes that were merged into others, since a handler was behind."""
+
+    def close(self) -> None:
+        """Remove the informer's series, since it has ended."""
+
+
+_GAUGES = (
+    ("informer_objects", "Objects in the store."),
+    ("informer_quarantined_objects", "Objects that exist on the server and cannot be read."),
+    ("informer_seconds_since_contact", "Seconds since the server last confirmed the cache."),
+    ("informer_handler_backlog", "The longest queue of changes that wait for a handler."),
+    ("informer_synced", "1 once the first list is in the store."),
+    ("informer_live", "1 while the informer follows its server."),
+    ("informer_installed", "0 while an optional kind is not installed."),
+)
+# Each with its labels beside those of the informer.
+_COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
+    "informer_requests": ("Finished LIST and WATCH requests.", ("verb", "outcome")),
+    "informer_events": ("Changes that reached the store.", ("type",)),
+    "informer_decode_failures": ("Objects seen that could not be read, each time.", ()),
+    "informer_merged_changes": ("Changes that a handler was spared, since it was more than max_backlog behind.", ()),
+}
+
+
+@define(eq=False)
+class _InformerRecorder(Recorder):
+    """The counts of one informer, and what its gauges are read from."""
+
+    informer: weakref.ref[Observed]
+    labels: tuple[str, str]
+    collector: _Collector
+    counts: Counter[tuple[str, tuple[str, ...]]] = field(factory=Counter, init=False)
+
+    def request(self, verb: str, outcome: str) -> None:
+        self.counts["informer_requests", (verb, outcome)] += 1
+
+    def event(self, kind: str, count: int = 1) -> None:
+        self.counts["informer_events", (kind,)] += count
+
+    def undecodable(self, count: int = 1) -> None:
+        self.counts["informer_decode_failures", ()] += count
+
+    def merged(self, count: int) -> None:
+        self.counts["informer_merged_changes", ()] += count
+
+    def close(self) -> None:
+        self.collector.recorders.pop(self.labels, None)
+
+
+@define(eq=False)
+class _Collector:
+    """The series of all informers on one registry. Those of an informer exist from its start to its end."""
+
+    recorders: dict[tuple[str, str], _InformerRecorder] = field(factory=dict)
+
+    def add(self, informer: Observed, resource: str, name: str) -> _InformerRecorder:
+        """Add an informer. If another one has the same labels, as with two clusters, it gets a number: `ns=shop #2`."""
+        labels, number = (resource, name), 1
+        while (known := self.recorders.get(labels)) is not None and known.informer() is not None:
+            number += 1
+            labels = (resource, f"{name} #{number}".strip())
+        recorder = self.recorders[labels] = _InformerRecorder(weakref.ref(informer), labels, self)
+        return recorder
+
+    def describe(self) -> list[Any]:
+        """The metrics without values, from which a registry learns their names."""
+        from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # noqa: PLC0415 - see the module's docstring
+
+        own = ("resource", "informer")
+        gauges = [GaugeMetricFamily(name, text, labels=own) for name, text in _GAUGES]
+        return gauges + [
+            CounterMetricFamily(name, text, labels=own + labels) for name, (text, labels) in _COUNTERS.items()
+        ]
+
+    def collect(self) -> Iterator[Any]:
+        """The metrics with their values. The registry calls this at each scrape, also in other threads: hence the copies."""
+        families = {family.name: family for family in self.describe()}
+        for recorder in [*self.recorders.values()]:
+            informer = recorder.informer()
+            if informer is None:
+                continue
+            health = informer.health
+            row = (
+                informer.size,
+                health.quarantined,
+                health.seconds_since_contact,
+                informer.backlog,
+                float(health.synced),
+                float(health.state == "live"),
+                float(health.installed),
+            )
+            for (name, _), value in zip(_GAUGES, row, strict=True):
+                families[name].add_metric(recorder.labels, value)
+            for (name, labels), count in recorder.counts.copy().items():
+                families[name].add_metric(recorder.labels + labels, count)
+        yield from families.values()
+
+
+# One collector for each registry, since a registry refuses the same name twice.
+_collectors: weakref.WeakKeyDictionary[CollectorRegistry, _Collector] = weakref.WeakKeyDictionary()
+
+
+def observe(registry: CollectorRegistry | None, informer: Observed, resource: str, name: str) -> Recorder:
+    """Publish an informer's metrics, until the returned recorder is closed.
+
+    Args:
+        registry: None for no metrics at all.
+        informer: what the gauges are read from, by a weak reference.
+        resource: the resource's full name.
+        name: tells informers of one resource apart, such as by namespace or selector.
+    """
+    if registry is None:
+        return Recorder()
+    collector = _collectors.get(registry)
+    if collector is None:
+        collector = _collectors[registry] = _Collector()
+        registry.register(collector)
+    return collector.add(informer, resource, name)

@@ -1,0 +1,160 @@
+"""Waiting for scopes: for their sync, a version, or a state of one object. `SharedInformer` documents each."""
+
+# ruff: noqa: ASYNC109 - a timeout is part of the error's text
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, TypeVar
+
+from informer.cache.handlers import is_asynchronous
+from informer.cache.reflector_state import is_decimal
+from informer.core.errors import ApiError, InformerError, SyncError
+from informer.health.status import ConnectionStatus
+from informer.informers.scope import Scope
+
+T = TypeVar("T")
+
+# Answers to wrong credentials, permissions and selectors, which stay wrong until they are changed. So many in a row end
+# a `wait_for_sync`.
+_REFUSALS = frozenset({400, 401, 403, 405, 422})
+_MAX_REFUSALS = 3
+
+
+async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaitable[None]]) -> None:
+    """Wait in all scopes at once, until the first failure. A scope that is removed meanwhile no longer counts."""
+
+    async def one(scope: Scope[T]) -> None:
+        try:
+            await wait(scope)
+        except InformerError:
+            if scope.wanted_by:
+                raise
+
+    if len(scopes) == 1:  # as nearly always: no task
+        await one(scopes[0])
+        return
+    waits = [asyncio.create_task(one(scope)) for scope in scopes]
+    try:
+        await asyncio.gather(*waits)
+    finally:
+        await _cancel(waits)
+
+
+async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -> None:
+    """Return once every scope can be read; a SyncError names each that cannot."""
+    clock = asyncio.get_running_loop().time
+    begun = clock()
+    try:
+        await for_each([scope for scope in scopes if not scope.cache.readable], lambda scope: for_sync(scope, timeout))
+    except SyncError as error:
+        if late := sorted(scope.sync_error_text() for scope in scopes if scope.wanted_by and not scope.cache.readable):
+            raise SyncError("; ".join(late) + f" (waited {clock() - begun:.3g} s)") from error
+
+
+async def for_sync(scope: Scope[T], timeout: float | None) -> None:
+    """Return once the first list is in the store, and every index is built."""
+    cache, connection = scope.cache, scope.connection
+    assert connection is not None
+    refused = _count_refusals(connection, _REFUSALS if timeout is not None else _REFUSALS | {404})
+    try:
+        async with asyncio.timeout(timeout):
+            await cache.wait(lambda: cache.readable or cache.ended or (refused() and not cache.synced))
+    except TimeoutError:
+        raise SyncError(f"{scope.sync_error_text()} (waited {timeout:g} s)") from scope.last_error
+    if not cache.synced:
+        raise SyncError(scope.sync_error_text()) from scope.last_error
+
+
+async def for_relist(scope: Scope[T], timeout: float) -> bool:
+    """List again. Returns False if that takes too long, or the server keeps refusing; the scope goes on trying then."""
+    assert scope.connection is not None
+    connection = scope.connection
+
+    def refused() -> bool:
+        status = getattr(connection.last_error, "status", 0)
+        return connection.failing and connection.failures >= _MAX_REFUSALS and status in {403, 404}
+
+    waits = [asyncio.create_task(scope.relist()), asyncio.create_task(scope.cache.wait(refused))]
+    try:
+        done, _ = await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        await _cancel(waits)
+    return waits[0] in done
+
+
+async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> Callable[[], bool]:
+    """Return a function that is true once enough refusals in a row have come from now on to end a `wait_for_sync`."""
+    seen, refusals = connection.failures, 0
+
+    def refused() -> bool:
+        nonlocal seen, refusals
+        if connection.failures != seen:
+            seen, error = connection.failures, connection.last_error
+            refusals = refusals + 1 if isinstance(error, ApiError) and error.status in statuses else 0
+        return refusals >= _MAX_REFUSALS
+
+    return refused
+
+
+async def for_version(scope: Scope[T], resource_version: str, timeout: float) -> None:
+    """Return once the cache is at least at that version."""
+    if not isinstance(resource_version, str) or not is_decimal(resource_version):
+        raise ValueError(f"resource version {resource_version!r} is no decimal number, so it cannot be ordered")
+    wanted = int(resource_version)
+    try:
+        async with asyncio.timeout(timeout):
+            await scope.cache.wait(lambda: scope.cache.ended or scope.cache.reached(wanted))
+    except TimeoutError:
+        here = f"{scope.name} is at version {scope.cache.version or 'none'}"
+        raise TimeoutError(
+            f"{here}, not yet at {resource_version} (waited {timeout:g} s); a write outside of its namespace and selectors"
+            " does not reach it: ask selects(obj) before waiting"
+        ) from None
+    if not scope.cache.reached(wanted):
+        raise InformerError(f"the informer of {scope.name} has ended")
+
+
+async def for_object(
+    scope: Scope[T], key: str, predicate: Callable[[T | None], object], timeout: float | None
+) -> T | None:
+    """Return the object under a key, or None, once the predicate is true of it."""
+    if scope.source.resource.namespaced != ("/" in key):
+        wanted = "namespace/name" if scope.source.resource.namespaced else "name"
+        raise ValueError(f"{key!r} is no key of {scope.source.resource}; it is written {wanted!r}, as obj.key")
+    if is_asynchronous(predicate):  # what it returns would be taken for true
+        raise TypeError("the predicate of wait_until must be a plain function, not a coroutine function")
+    cache, found = scope.cache, False
+    checked: object = ...  # the item that the predicate had last
+    value: T | None = None
+
+    def reached() -> bool:
+        nonlocal found, checked, value
+        state = cache.state
+        item = state.items.get(key)
+        if cache.synced and key not in state.quarantined and item is not checked:
+            checked, value = item, None if item is None else item.object
+            found = bool(predicate(value))
+        return found or cache.ended
+
+    try:
+        async with asyncio.timeout(timeout):
+            await cache.wait(reached)
+    except TimeoutError:
+        if not cache.synced:
+            now = scope.sync_error_text()
+        elif key in cache.state.quarantined:
+            now = f"{key} is withheld: it exists and cannot be read"
+        else:
+            now = f"{key} {'exists' if key in cache.state.items else 'does not exist'}"
+        raise TimeoutError(f"{scope.name}: {now}; not what was waited for (waited {timeout:g} s)") from None
+    if not found:
+        raise InformerError(f"the informer of {scope.name} has ended")
+    return value

@@ -1,0 +1,466 @@
+"""What the client of `informer.connect` sends, and how it renews its credentials."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import copy
+import json
+import os
+import ssl
+import tempfile
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import aiohttp
+import pytest
+from aiohttp import web
+from kubernetes_asyncio.client import ApiClient, ApiException, CoreV1Api
+from kubernetes_asyncio.watch import Watch
+
+from informer import ApiError, connect
+from informer.client.connection import exec_plugin, login
+from informer.client.http.api_client import with_own_connections
+from informer.client.http.single_request import request
+from tests.kubeconfigs import Plugin, data, failure, isolate, write
+from tests.security.tls import Authority, _pass_on, tls_front
+
+PAST = "2000-01-01T00:00:00.123456789+01:00"
+
+
+class Server:
+    """Records the headers of each request. Refuses the tokens in `refused`; a watch brings the names in `events`."""
+
+    def __init__(self) -> None:
+        self.url = ""
+        self.headers: list[Any] = []
+        self.refused: set[str] = set()
+        self.events = asyncio.Queue[str]()
+        self.issued: list[dict[str, str]] = []
+
+    @property
+    def tokens(self) -> list[str]:
+        return [headers.get("Authorization", "").removeprefix("Bearer ") for headers in self.headers]
+
+    async def handle(self, asked: web.BaseRequest) -> web.StreamResponse:
+        if asked.path.startswith("/issuer"):
+            return web.json_response(
+                self.issued.pop() if asked.method == "POST" else {"token_endpoint": f"{self.url}/issuer"}
+            )
+        self.headers.append(asked.headers)
+        if self.refused & {self.tokens[-1], "*"}:
+            return web.json_response({}, status=401)
+        if asked.path == "/moved":
+            return web.Response(status=302, headers={"Location": "/"})
+        if "watch" not in asked.query:
+            return web.json_response({"items": [], "body": await asked.text()})
+        response = web.StreamResponse()
+        await response.prepare(asked)
+        while name := await self.events.get():
+            await response.write(json.dumps({"type": "ADDED", "object": {"metadata": {"name": name}}}).encode() + b"\n")
+        return response
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[Server]:
+    server = Server()
+    runner = web.ServerRunner(web.Server(server.handle))
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    server.url = f"http://127.0.0.1:{runner.addresses[0][1]}"
+    yield server
+    server.events.put_nowait("")
+    await runner.cleanup()
+
+
+@pytest.fixture
+def path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    isolate(monkeypatch, tmp_path)
+    return tmp_path / "config"
+
+
+@pytest.fixture
+def plugin(tmp_path: Path) -> Plugin:
+    return Plugin(tmp_path / "plugin", token="1")
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    return Authority.create(tmp_path_factory.mktemp("login") / "authority")
+
+
+async def status(api: Any, **options: Any) -> Any:
+    try:
+        await CoreV1Api(api).list_namespace(**options)
+    except ApiException as error:
+        return error.status
+    return 200
+
+
+def jwt(**claims: object) -> str:
+    return f"e30.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.c2ln"
+
+
+async def test_impersonation(server: Server, path: Path) -> None:
+    """When the user impersonates another, it should say so in every request, and never lend its credentials without."""
+    user = {"token": "t", "as": "zoë", "as-uid": "7", "as-groups": ["a,b", "c"], "as-user-extra": {"x/y": ["1", "2"]}}
+    server.events.put_nowait("")
+    async with connect(write(path, server.url, me=user)) as api, Watch() as watch:
+        await status(api)
+        assert [event async for event in watch.stream(CoreV1Api(api).list_namespace, timeout_seconds=1)] == []
+        second = with_own_connections(api)
+        await request(second, "GET", "/", timeout=5)
+        await second.rest_client.close()
+        await request(api, "GET", "/", timeout=5)
+        async with ApiClient(api.configuration) as other:
+            await status(other)
+    assert server.tokens == ["t", "t", "t", "t", ""]
+    for headers in server.headers[:-1]:
+        sent = [headers.getall(f"Impersonate-{name}") for name in ("User", "Uid", "Group", "Extra-x%2Fy")]
+        assert sent == [["zoë"], ["7"], ["a,b", "c"], ["1", "2"]]
+
+
+async def test_token_file(server: Server, path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """When a token file changes, it should be read within a minute or after a 401; while it is empty, the old token stays."""
+    file = path.with_name("token")
+    file.write_text("1\n")
+    async with connect(write(path, server.url, me={"tokenFile": "token", "token": "0"})) as api:
+        settings = copy.deepcopy(api.configuration)
+        file.with_name("config").unlink()
+        for content, seconds in (("2\n", 30), ("2\n", 31), ("", 61), ("", 0), ("3", 0)):
+            file.write_text(content)
+            await asyncio.sleep(seconds)
+            await status(api)
+        assert server.tokens == ["1", "2", "2", "2", "3"]
+        file.write_text("4")
+        server.refused = {"3"}
+        assert json.loads(await request(api, "POST", "/", body={"a": 1}, timeout=5))["body"] == '{"a": 1}'
+        async with ApiClient(settings) as other:
+            await status(other)
+    assert server.tokens[5:] == ["3", "4", "4"]
+    assert caplog.text.count("cannot renew the credentials") == 1
+
+
+async def test_a_new_login(server: Server, path: Path) -> None:
+    """When the kubeconfig has changed by a 401, it should take a new token only for the same user of the same server."""
+    old, new, admin = jwt(sub="me"), jwt(sub="me", n=2), jwt(sub="admin")
+    server.refused = {old}
+    async with connect(write(path, server.url, me={"token": old})) as api:
+        for url, user in (
+            (f"{server.url}/other", {"token": new}),
+            (server.url, {"token": admin}),
+            (server.url, {"token": new, "as": "viewer"}),
+        ):
+            write(path, url, me=user)
+            assert await status(api) == 401
+        write(path, server.url, admin={"token": admin}, me={"token": new})
+        assert await status(api) == 200
+    assert server.tokens == [old] * 4 + [new]
+
+
+async def test_a_token_of_the_caller(server: Server, path: Path) -> None:
+    """When the program puts a token of its own into the configuration, as `on_unauthorized` does, it should be sent."""
+    async with connect(write(path, server.url, me={"token": "1"})) as api:
+        api.configuration.api_key["BearerToken"] = "Bearer own"
+        for _ in range(2):
+            await asyncio.sleep(61)
+            await status(api)
+    assert server.tokens == ["own", "own"]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of kubernetes-asyncio's loader
+async def test_oidc(server: Server, path: Path) -> None:
+    """When an OIDC token has expired, it should be renewed once, and a later 401 should not bring back the used refresh token."""
+    fresh = jwt(exp=4e9, name="???")  # has a _ in base64
+    server.issued = [{"id_token": "again", "refresh_token": "3"}, {"id_token": fresh, "refresh_token": "2"}]
+    config = {"id-token": jwt(exp=1e9, name="???"), "refresh-token": "1", "client-id": "a", "client-secret": "b"}
+    provider = {"name": "oidc", "config": config | {"idp-issuer-url": f"{server.url}/issuer"}}
+    async with connect(write(path, server.url, me={"auth-provider": provider})) as api:
+        await asyncio.sleep(61)
+        server.refused = {fresh}
+        await status(api)
+    assert server.tokens == [fresh]
+
+
+async def test_a_new_oidc_login(server: Server, path: Path) -> None:
+    """When another person has logged in under the same entry by a 401, it should not take that person's token."""
+    tokens = [jwt(sub=name, exp=4e9 + n) for n, name in enumerate(("me", "admin", "me"))]
+    first, *later = ({"auth-provider": {"name": "oidc", "config": {"id-token": token}}} for token in tokens)
+    server.refused = {tokens[0]}
+    async with connect(write(path, server.url, me=first)) as api:
+        for user, expected in zip(later, (401, 200), strict=True):
+            write(path, server.url, me=user)
+            assert await status(api) == expected
+
+
+@pytest.mark.real_time
+async def test_leftovers(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin gives a token, it should be used despite a retired provider, no terminal, a BOM and a certificate without a key."""
+    monkeypatch.setattr(os, "isatty", lambda _: False)
+    plugin.user["exec"] |= {"interactiveMode": "Always", "env": {}}
+    plugin.answers(token="1", clientCertificateData="x")
+    plugin.runs(r"printf '\357\273\277'; cat answer")
+    async with connect(write(path, me=plugin.user | {"auth-provider": {"name": "azure"}})) as api:
+        assert api.configuration.api_key["BearerToken"] == "Bearer 1"
+
+
+@pytest.mark.real_time
+async def test_two_plugins_for_one_server(server: Server, path: Path, plugin: Plugin) -> None:
+    """When many requests are refused at once, it should ask its own user's plugin, once, whatever the kubeconfig says by then."""
+    admin = Plugin(path.with_name("admin"), token="admin")
+    async with connect(write(path, server.url, admin=admin.user, me=plugin.user), "me") as api:
+        write(path, server.url, me=admin.user)
+        plugin.answers(token="2")
+        server.refused = {"1"}
+        assert await asyncio.gather(*(status(api) for _ in range(20))) == [200] * 20
+    assert (len(plugin.calls), len(admin.calls), set(server.tokens)) == (2, 0, {"1", "2"})
+
+
+@pytest.mark.real_time
+async def test_expiry(server: Server, path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin's answer expires, and no sooner, it should be asked again; if it fails, once with each request."""
+    plugin.answers(token="1", expirationTimestamp="2200-01-01T00:00:00Z")
+    monkeypatch.setattr(login, "_FILE_SECONDS", 0)
+    async with connect(write(path, server.url, me=plugin.user)) as api:
+        await status(api)
+        assert len(plugin.calls) == 1
+        monkeypatch.setattr(login, "time", SimpleNamespace(time=lambda: time.time() + 1e10))
+        plugin.runs("exit 1")
+        assert await status(api) == 200
+        server.refused = {"1"}
+        assert await status(api) == 401
+        plugin.answers(token="2", expirationTimestamp="0001-01-01T00:00:00Z")  # never
+        await asyncio.gather(status(api), status(api))
+        await status(api)
+    assert (len(plugin.calls), server.tokens) == (4, ["1", "1", "1", "2", "2", "2"])
+
+
+@pytest.mark.real_time
+async def test_once_more_only(server: Server, path: Path, plugin: Plugin) -> None:
+    """When a plugin makes a new token each time and the server refuses all, it should send a request twice."""
+    plugin.runs("""sed "s/\\"1\\"/\\"$$\\"/" answer""")
+    server.refused = {"*"}
+    async with connect(write(path, server.url, me=plugin.user)) as api:
+        with pytest.raises(ApiError, match="401"):
+            await request(api, "GET", "/", timeout=60)
+    assert len(server.tokens) == len(set(server.tokens)) == 2
+
+
+@pytest.mark.real_time
+async def test_a_slow_plugin(server: Server, path: Path, plugin: Plugin) -> None:
+    """When a plugin takes longer than a request may, it should go on for the next request, and end with the client."""
+    plugin.answers(token="1", expirationTimestamp=PAST)
+    async with connect(write(path, server.url, me=plugin.user)) as api:
+        plugin.answers(token="2")
+        plugin.runs("until [ -e go ]; do sleep 0.02; done; cat answer")
+        with pytest.raises(TimeoutError):
+            await status(api, _request_timeout=0.05)
+        (plugin.folder / "go").touch()
+        await status(api)
+        assert (len(plugin.calls), server.tokens) == (2, ["2"])
+        plugin.runs("echo $$ > new; mv new pid; exec sleep 600")
+        server.refused = {"2"}
+        waiting = asyncio.create_task(status(api))
+        while not (plugin.folder / "pid").exists():  # noqa: ASYNC110 - another process
+            await asyncio.sleep(0.01)
+    with suppress(aiohttp.ClientError):
+        await waiting
+    with pytest.raises(ProcessLookupError):
+        os.kill(int((plugin.folder / "pid").read_text()), 0)
+
+
+FAILING = {
+    "exit code 3": "echo s3cret; exit 3",
+    "printed no valid": "echo s3cret",
+    "no valid ExecCredential": "exec yes s3cret",
+    "another apiVersion": "sed s/v1/s3cret/ answer",
+    "neither a token nor": "sed s/token/clientKeyData/ answer",
+}
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("message", FAILING)
+async def test_a_plugin_fails(path: Path, plugin: Plugin, capfd: pytest.CaptureFixture[str], message: str) -> None:
+    """When a plugin fails, it should say how and quote nothing; the plugin's own words go to stderr."""
+    plugin.runs(f"echo log in at s3cret >&2; {FAILING[message]}")
+    assert message in str(await failure(write(path, me=plugin.user)))
+    assert "log in at" in capfd.readouterr().err
+
+
+@pytest.mark.real_time
+async def test_terminal(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin wants a person, it should get the terminal; without one it should be told so, and not be waited for long."""
+    plugin.user["exec"]["interactiveMode"] = "Always"
+    plugin.runs('read typed; sed "s/\\"1\\"/\\"$typed\\"/" answer')
+    keyboard, terminal = os.openpty()
+    stdin = os.dup(0)
+    try:
+        os.dup2(terminal, 0)
+        os.write(keyboard, b"123456\n")
+        async with connect(write(path, me=plugin.user)) as api:
+            assert api.configuration.api_key["BearerToken"] == "Bearer 123456"
+    finally:
+        os.dup2(stdin, 0)
+        for descriptor in (keyboard, terminal, stdin):
+            os.close(descriptor)
+    monkeypatch.setattr(os, "isatty", lambda _: False)
+    assert "needs a terminal" in str(await failure(path))
+    assert [call["spec"] for call in plugin.calls] == [{"interactive": True}, {"interactive": False}]
+    monkeypatch.setattr(exec_plugin, "SECONDS", 0.05)
+    plugin.user["exec"]["interactiveMode"] = "IfAvailable"
+    plugin.runs("exec sleep 600")
+    assert "gave no answer within" in str(await failure(write(path, me=plugin.user)))
+
+
+async def test_netrc_and_redirects(server: Server, path: Path) -> None:
+    """When `.netrc` has a password for every host, it should not be sent; nor should a redirect be followed."""
+    path.with_name(".netrc").write_text("machine 127.0.0.1 login a password b\ndefault login a password b")
+    for user in ({"token": "t"}, {}):
+        async with connect(write(path, server.url, me=user)) as api:
+            with pytest.raises(ApiError, match="redirected"):
+                await request(api, "GET", "/moved", timeout=5)
+    assert server.tokens == ["t", ""]
+
+
+async def test_new_certificates(server: Server, path: Path, authority: Authority) -> None:
+    """When certificate and key are replaced one after the other, it should change over once they fit, and keep its watches."""
+    old, new = authority.issue("old"), authority.issue("new")
+    async with tls_front(server.url, authority.server_context()) as front:
+        cluster = {"server": front.url, "certificate-authority": authority.root.cert}
+        write(path, cluster, me={"client-certificate": old.cert, "client-key": old.key})
+        async with connect(path) as api:
+            watch: Any = await CoreV1Api(api).list_namespace(watch=True, _preload_content=False)
+            new.cert.replace(old.cert)
+            await asyncio.sleep(61)
+            second = with_own_connections(api)
+            await asyncio.gather(status(api), status(second))
+            new.key.replace(old.key)
+            await status(api)
+            await status(second)
+            await second.rest_client.close()
+            server.events.put_nowait("still there")
+            assert b"still there" in await watch.content.readline()
+            watch.close()
+    assert front.peers == ["old", "old", "old", "new", "new"]
+
+
+@pytest.mark.parametrize("in_memory", sorted({False, hasattr(os, "memfd_create")}))
+async def test_no_key_is_left(
+    server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch, in_memory: bool
+) -> None:
+    """When a key is in the kubeconfig itself, it should stay in memory, or else be in a private file only while it is in use."""
+    if not in_memory:
+        monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr(tempfile, "tempdir", str(path.parent))
+    first, second = (
+        {"client-certificate-data": data(one.cert), "client-key-data": data(one.key)}
+        for one in map(authority.issue, "ab")
+    )
+    server.refused = {"*"}
+    async with tls_front(server.url, authority.server_context()) as front:
+        cluster = {"server": front.url, "certificate-authority": authority.root.cert}
+        async with connect(write(path, cluster, me=first)) as api:
+            write(path, cluster, me=second)
+            await status(api)
+            files = list(path.parent.glob("*.pem"))
+            assert [file.stat().st_mode & 0o777 for file in files] == [0o600] * (1 if in_memory else 2)
+            assert any("PRIVATE KEY" in file.read_text() for file in files) != in_memory
+            async with ApiClient(api.configuration) as other:
+                await status(other)
+    await failure(write(path, me=first | {"client-key-data": second["client-key-data"]}))
+    assert (front.peers, list(path.parent.glob("*.pem"))) == (["a", "b", "b"], [])
+
+
+@pytest.mark.parametrize(
+    ("names", "seconds", "fields", "refusal"),
+    [
+        ("IP:127.0.0.1", 9999, {}, None),
+        ("IP:127.0.0.1", -60, {}, "expired"),
+        ("IP:127.0.0.1", 9999, {"certificate-authority": None}, "issuer"),
+        ("IP:127.0.0.1", 9999, {"certificate-authority": "server.crt"}, None),
+        ("IP:127.0.0.1", 9999, {"tls-server-name": "other.test"}, "mismatch"),
+        ("DNS:other.test", 9999, {}, "mismatch"),
+        ("DNS:other.test", 9999, {"tls-server-name": "other.test"}, None),
+        ("DNS:other.test", -60, {"certificate-authority": None, "insecure-skip-tls-verify": True}, None),
+    ],
+)
+async def test_server_certificates(
+    server: Server, path: Path, authority: Authority, names: str, seconds: int, fields: Any, refusal: str | None
+) -> None:
+    """When the server's certificate has no key identifier, it should be accepted, if chain, dates and name are right."""
+    issued = authority.issue("eks", names=names, seconds=seconds, key_identifier=False)
+    path.with_name("server.crt").write_bytes(issued.cert.read_bytes())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert, issued.key)
+    async with tls_front(server.url, context) as front:
+        write(path, {"server": front.url, "certificate-authority": authority.root.cert} | fields)
+        async with connect(path) as api:
+            if refusal:
+                with pytest.raises(aiohttp.ClientConnectorCertificateError, match=refusal):
+                    await status(api)
+            else:
+                assert await status(api) == 200
+
+
+@asynccontextmanager
+async def proxy_to(port: int, heads: list[bytes], tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
+    """A proxy whose tunnels all lead to one port, for the user `me` with the password `p@ss`."""
+
+    async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        heads.append(await reader.readuntil(b"\r\n\r\n"))
+        if base64.b64encode(b"me:p@ss") in heads[-1]:
+            inner_reader, inner_writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            await asyncio.gather(_pass_on(reader, inner_writer), _pass_on(inner_reader, writer))
+            inner_writer.close()
+        else:
+            writer.write(b"HTTP/1.1 407 No\r\nContent-Length: 0\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(tunnel, "127.0.0.1", 0, ssl=tls) as proxy:
+        yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        await asyncio.sleep(1)
+
+
+@pytest.mark.filterwarnings("ignore:An HTTPS request is being sent through an HTTPS proxy")  # of older aiohttp
+async def test_https_proxy(server: Server, path: Path, authority: Authority) -> None:
+    """When the proxy speaks TLS, it should be verified by its own name, and the server behind it by `tls-server-name`."""
+    issued = authority.issue("inner", names="DNS:inner.test")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert, issued.key)
+    async with (
+        tls_front(server.url, context) as front,
+        proxy_to(front.port, [], authority.server_context(demand=False)) as proxy,
+    ):
+        cluster = {
+            "server": f"https://localhost:{front.port}",
+            "certificate-authority": authority.root.cert,
+            "tls-server-name": "inner.test",
+            "proxy-url": f"https://me:p%40ss@{proxy}",
+        }
+        async with connect(write(path, cluster)) as api:
+            assert await status(api) == 200
+
+
+async def test_proxy_url(server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the cluster has a `proxy-url`, it should be used despite NO_PROXY, and each secret should reach only its own host."""
+    monkeypatch.setenv("NO_PROXY", "*")
+    heads: list[bytes] = []
+    async with (
+        tls_front(server.url, authority.server_context(demand=False)) as front,
+        proxy_to(front.port, heads) as proxy,
+    ):
+        cluster = {"server": front.url, "certificate-authority": authority.root.cert, "tls-server-name": "localhost"}
+        async with connect(write(path, cluster | {"proxy-url": f"http://me:p%40ss@{proxy}"}, me={"token": "t"})) as api:
+            assert [await status(api), await status(api)] == [200, 200]
+        async with connect(write(path, cluster | {"proxy-url": f"http://me:s3cret@{proxy}"})) as api:
+            with pytest.raises(aiohttp.ClientHttpProxyError) as caught:
+                await status(api)
+    assert len(heads) == 2
+    assert b"Bearer" not in heads[0]
+    assert not any("Proxy-Authorization" in headers for headers in server.headers)
+    assert "s3cret" not in str(caught.value)

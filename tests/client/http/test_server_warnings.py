@@ -1,0 +1,41 @@
+"""What the server says in Warning headers reaches the log, once."""
+
+from __future__ import annotations
+
+from multidict import CIMultiDict
+
+from informer import ApiListerWatcher, ListOptions, Resource
+from informer.client.http.server_warnings import REMEMBERED, log_warnings
+from informer.client.http.single_request import request
+from informer.testing import FakeApiServer, faults, match
+
+WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
+
+
+async def test_reads_and_writes(caplog):
+    """When answers repeat a warning, it should be logged once for all objects of the resource, and quote nothing sensitive."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        for verb, header in (
+            ("list", '299 - "v1 is deprecated", 110 proxy "stale"'),
+            ("patch", r'299 - "unknown field \"a, b\"", 299 - "hunter2 is weak"'),
+        ):
+            answer = faults.Answer(
+                200, {"metadata": {"resourceVersion": "2"}, "items": []}, headers={"Warning": header}
+            )
+            server.faults.add(match(verb), answer, times=None)
+        for name in "ab":
+            await ApiListerWatcher(api, WIDGETS, namespace=name).list(ListOptions())
+            await request(api, "PATCH", WIDGETS.path(name, name), body={}, timeout=5, sensitive=True)
+    assert [line.partition("warns: ")[2] for line in caplog.messages] == [
+        "v1 is deprecated",
+        'unknown field "a, b"',
+        "(not shown: the resource is sensitive)",
+    ]
+
+
+def test_bounded_memory(caplog):
+    """When warnings keep differing, it should forget the oldest, but not one that keeps coming."""
+    for number in (*range(REMEMBERED), 0):
+        headers = CIMultiDict([("Warning", '299 - "always"'), ("Warning", f'299 - "{number}"')])
+        log_warnings(caplog, "GET", "/version", headers, sensitive=False)
+    assert (caplog.text.count("warns: always"), caplog.text.count("warns: 0\n")) == (1, 2)

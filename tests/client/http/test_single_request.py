@@ -1,0 +1,66 @@
+"""One request for one object, with a token that runs out."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer import ApiError, Resource
+from informer.client.http import credentials
+from informer.client.http.single_request import request
+from informer.testing import End, FakeApiServer, faults, match
+from tests.clients import open_configured
+
+CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
+PATH = "/api/v1/namespaces/shop/configmaps/c"
+
+
+@pytest.mark.parametrize("renewed", [True, False])
+async def test_a_token_that_runs_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewed: bool) -> None:
+    """When the server refuses a token, the kubeconfig should be read again, and the request sent once more if it has another."""
+    kubeconfig = tmp_path / "kubeconfig"
+    monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
+    async with FakeApiServer([CONFIG_MAPS]) as server:
+        server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}})
+        server.tokens = {"old"}
+        server.kubeconfig(kubeconfig, token="old")
+        async with await open_configured("kubernetes_asyncio", str(kubeconfig)) as api:
+            assert json.loads(await request(api, "GET", PATH, timeout=10))["metadata"]["name"] == "c"
+            server.tokens = {"new"}
+            api.configuration.api_key["BearerToken"] += "\n"  # as it is in a file
+            if renewed:
+                server.kubeconfig(kubeconfig, token="new")
+                assert json.loads(await request(api, "GET", PATH, timeout=10))["metadata"]["name"] == "c"
+            else:
+                with pytest.raises(ApiError, match="401"):
+                    await request(api, "GET", PATH, timeout=10)
+            assert len(server.requests) == (3 if renewed else 2)
+
+
+async def test_a_server_that_refuses_every_token(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin makes another token each time, and the server refuses them all, the second refusal should be the last."""
+    made: list[str] = []
+
+    async def refresh(api: Any, _refused: str) -> None:
+        made.append(f"Bearer t{len(made)}")
+        assert len(made) < 5, "it goes on for ever"
+        api.configuration.api_key["BearerToken"] = made[-1]
+
+    monkeypatch.setattr(credentials, "refresh", refresh)
+    async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client(token="expired") as api:
+        server.tokens = {"another"}
+        with pytest.raises(ApiError, match="401"):
+            await request(api, "GET", PATH, timeout=10)
+        assert (len(server.requests), len(made)) == (2, 1)
+
+
+@pytest.mark.parametrize(("status", "text"), [(409, "409: GET"), (200, "ConnectionError")])
+async def test_an_answer_that_is_cut(status: int, text: str) -> None:
+    """When a connection breaks in the middle of an answer, a refusal should be one all the same, and an object be none."""
+    async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
+        server.faults.add(match(), faults.Script(b'{"kind":"', End.DROP, status=status))
+        with pytest.raises(ApiError, match=text):
+            await request(api, "GET", PATH, timeout=10)

@@ -1,0 +1,263 @@
+"""`informer.client.http.transport`: one GET over the caller's client, bounded in time."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+import pytest
+from tests.client.http.test_body import each, lines_of
+
+from informer.client.http import transport
+from informer.core.errors import ApiError
+from informer.testing import End, FakeApiServer, faults, match
+from tests.support import WIDGETS
+
+PATH = WIDGETS.path()
+WHAT = "list widgets"
+
+
+# ---------------------------------------------------------------------- what an answer says
+
+STATUS = {
+    "kind": "Status",
+    "apiVersion": "v1",
+    "metadata": {},
+    "status": "Failure",
+    "message": "no",
+    "reason": "Forbidden",
+}
+DATE = "Thu, 01 Jan 2026 00:00:00 GMT"
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "expected"),
+    [
+        (403, json.dumps(STATUS).encode(), "403 Forbidden: list widgets: no"),
+        (403, json.dumps(STATUS, indent=2).encode(), "403 Forbidden: list widgets: no"),
+        (
+            429,
+            b"Too many requests, please try again later.\n",
+            "429 TooManyRequests: list widgets: Too many requests, please",
+        ),
+        (502, b"<html>\r\n<body>\x1b[31m502\x00</body>", "502: list widgets: <html> <body> [31m502 </body>"),
+        (504, b"", "504 Timeout: list widgets: an empty answer"),
+        (410, b"gone", "410 Expired: list widgets: gone"),
+        (500, b"\xff\xfe", "500 InternalError: list widgets: \ufffd\ufffd"),
+        (418, b"tea", "418: list widgets: tea"),
+        (200, json.dumps(STATUS | {"code": 410}).encode(), "410 Forbidden: list widgets: no"),
+        (200, json.dumps(STATUS).encode(), "500 Forbidden: list widgets: no"),
+        (
+            500,
+            json.dumps(STATUS | {"reason": "", "message": ""}).encode(),
+            "500 InternalError: list widgets: no message",
+        ),
+        (200, b"<html>hello", "UnreadableAnswer: list widgets"),
+        (200, b'{"data":{"password":"hunter2"}}', "UnreadableAnswer: list widgets"),
+        (200, b"", "UnreadableAnswer: list widgets"),
+    ],
+)
+def test_status_error(status: int, body: bytes, expected: str) -> None:
+    """When an answer is not the one hoped for, its code, reason and words should be passed on, in one printable line."""
+    error = transport.status_error(WHAT, status, body, {})
+    assert str(error).startswith(expected)
+    assert str(error).isprintable()
+    assert "hunter2" not in str(error)
+    assert error.status == (0 if "Unreadable" in expected else int(expected[:3]))
+
+
+def test_messages_are_bounded() -> None:
+    """When a server says very much, it should be cut."""
+    for body in (b"x" * 60_000, json.dumps(STATUS | {"message": "x " * 60_000}).encode()):
+        assert len(str(transport.status_error(WHAT, 500, body, {}))) < 1100
+
+
+@pytest.mark.parametrize(
+    ("headers", "in_body", "seconds"),
+    [
+        ({}, None, None),
+        ({"Retry-After": "7"}, None, 7),
+        ({"Retry-After": " 7 "}, None, 7),
+        ({"Retry-After": "7"}, 5, 7),
+        ({"Retry-After": "5"}, 7, 7),
+        ({}, 5, 5),
+        ({"Retry-After": "86400"}, None, 86400),
+        ({"Retry-After": "0"}, None, 0),
+        # Against the response's own Date: our clock may be an hour off.
+        ({"Retry-After": "Thu, 01 Jan 2026 00:01:30 GMT", "Date": DATE}, None, 90),
+        ({"Retry-After": "Thu, 01 Jan 2026 01:01:30 +0100", "Date": DATE}, None, 90),
+        ({"Retry-After": "Wed, 31 Dec 2025 23:59:00 GMT", "Date": DATE}, None, 0),
+        ({"Retry-After": "Thu, 01 Jan 2026 00:01:30 GMT"}, None, None),
+        ({"Retry-After": "Thu, 01 Jan 2026 00:01:30 GMT", "Date": "yesterday"}, None, None),
+        ({"Retry-After": "Thu, 01 Jan 2026 00:01:30 GMT", "Date": "nonsense"}, 5, 5),
+        ({"Retry-After": "Thu, 01 Jan 2026 00:01:30 -0000", "Date": DATE}, None, None),
+        ({"Retry-After": f"Thu, 01 Jan 2026 00:01:30 +{'9' * 30}", "Date": DATE}, None, None),
+        ({"Retry-After": "soon"}, None, None),
+        ({"Retry-After": "-5"}, None, None),
+        ({"Retry-After": "1.5"}, None, None),
+        ({"Retry-After": "٧"}, None, None),
+        ({"Retry-After": "inf"}, None, None),
+    ],
+)
+def test_retry_after(headers: Mapping[str, str], in_body: int | None, seconds: float | None) -> None:
+    """When a server asks to wait, in seconds or until a date, in a header or in the body, the longest should count."""
+    body = json.dumps(STATUS | ({"details": {"retryAfterSeconds": in_body}} if in_body else {})).encode()
+    assert transport.status_error(WHAT, 429, body, headers).retry_after == seconds
+
+
+def test_long_digits() -> None:
+    """When Retry-After has thousands of digits, it should be a number and not an error."""
+    error = transport.status_error(WHAT, 429, b"", {"Retry-After": "9" * 10_000})
+    assert error.retry_after is not None
+    assert error.retry_after > 1e6
+
+
+def test_causes() -> None:
+    """When a Status has causes, they should be passed on."""
+    cause = {"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}
+    body = json.dumps(STATUS | {"reason": "Timeout", "details": {"causes": [cause]}}).encode()
+    assert transport.status_error(WHAT, 504, body, {}).version_too_large
+
+
+# ---------------------------------------------------------------------- the request
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([WIDGETS]) as server:
+        server.create(WIDGETS, {"metadata": {"name": "a"}})
+        yield server
+
+
+async def fetch(api: Any, *, first_byte: float = 30.0) -> bytes:
+    async with transport.get(
+        api, PATH, {"limit": "5"}, what=WHAT, first_byte=first_byte, headers={"X-Test": "1"}
+    ) as response:
+        return bytes(await response.read())
+
+
+async def test_get(server: FakeApiServer) -> None:
+    """When the answer is 200, it should be readable, and its connection be used again."""
+    async with server.api_client() as api:
+        for _ in range(2):
+            assert json.loads(await fetch(api))["kind"] == "WidgetList"
+        assert server.open_connections == 1
+    (first, _) = server.lists(WIDGETS)
+    assert first.query == {"limit": "5"}
+    assert first.headers["accept"] == "application/json"
+    assert first.headers["x-test"] == "1"
+
+
+@pytest.mark.parametrize("size", [0, 10, 100_000])
+async def test_error_bodies(server: FakeApiServer, size: int) -> None:
+    """When a refusal has a body of any size, it should be one error, and no half-read connection be used again."""
+    server.faults.add(match("list"), faults.Answer(503, "x" * size, content_type="text/plain"))
+    async with server.api_client() as api:
+        with pytest.raises(ApiError, match="503 ServiceUnavailable: list widgets"):
+            await fetch(api)
+        assert json.loads(await fetch(api))["kind"] == "WidgetList"
+        assert server.open_connections == 1
+
+
+async def test_stalled_error_body(server: FakeApiServer) -> None:
+    """When a refusal's body never ends, its status should be told after a few seconds all the same."""
+    server.faults.add(match("list"), faults.Script(b"slow", End.STALL, status=429, headers={"Retry-After": "7"}))
+    begin = asyncio.get_running_loop().time()
+    async with server.api_client() as api:
+        with pytest.raises(ApiError, match="429 TooManyRequests: list widgets: slow") as caught:
+            await fetch(api)
+        await server.wait_until(lambda: server.open_connections == 0)
+    assert caught.value.retry_after == 7
+    assert asyncio.get_running_loop().time() - begin == pytest.approx(5, abs=1)
+
+
+async def test_no_answer(server: FakeApiServer) -> None:
+    """When not even headers come, it should give up after the first-byte limit and close the connection."""
+    server.faults.add(match("list"), faults.NoAnswer())
+    begin = asyncio.get_running_loop().time()
+    async with server.api_client() as api:
+        with pytest.raises(ApiError, match="Timeout: list widgets: no answer within 30 s"):
+            await fetch(api)
+        assert asyncio.get_running_loop().time() - begin == pytest.approx(30, abs=0.5)
+        await server.wait_until(lambda: server.open_connections == 0)
+
+
+@pytest.mark.parametrize("end", [End.RESET, End.DROP])
+async def test_broken_before_the_answer(server: FakeApiServer, end: End) -> None:
+    """When the connection breaks before the answer, it should be a connection error."""
+    server.faults.add(match("list"), faults.NoAnswer(end), times=2)  # aiohttp itself sends a GET once more
+    async with server.api_client() as api:
+        with pytest.raises(ApiError, match="ConnectionError: list widgets: ") as caught:
+            await fetch(api)
+    assert caught.value.status == 0
+
+
+async def test_connection_refused() -> None:
+    """When nobody listens, it should be a connection error that names the request."""
+    async with FakeApiServer([WIDGETS]) as server:
+        await server.stop()
+        async with server.api_client() as api:
+            with pytest.raises(ApiError, match="ConnectionError: list widgets: ClientConnectorError"):
+                await fetch(api)
+
+
+async def test_no_free_connection(server: FakeApiServer) -> None:
+    """When the client's pool is used up, it should fail after the connect limit and say that there was no connection."""
+    async with server.api_client() as api:
+        api.rest_client.pool_manager.connector._limit = 1
+        async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}):
+            begin = asyncio.get_running_loop().time()
+            with pytest.raises(ApiError, match="Timeout: list widgets: no connection within 10 s"):
+                await fetch(api)
+            assert asyncio.get_running_loop().time() - begin == pytest.approx(10, abs=0.5)
+
+
+async def test_keepalive(server: FakeApiServer) -> None:
+    """When a connection is open, the kernel should be asked to look after it."""
+    async with (
+        server.api_client() as api,
+        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+    ):
+        sock = response.connection.transport.get_extra_info("socket")
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 30
+
+
+async def test_deadline(server: FakeApiServer) -> None:
+    """When the deadline of a stream is over, whoever reads should get an error and the server should see the end."""
+    server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))
+    async with (
+        server.api_client() as api,
+        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+    ):
+        got = []
+        begin = asyncio.get_running_loop().time()
+        with pytest.raises(ApiError, match="Timeout: watch widgets: the server did not end the watch"):
+            with transport.deadline(response, 330, "watch widgets"):
+                async for line in each(lines_of(response)):
+                    got.append(line)  # noqa: PERF401 - what came before the error counts
+        assert got == [b"one"]
+        assert asyncio.get_running_loop().time() - begin == pytest.approx(330, abs=0.5)
+        await server.wait_until(lambda: server.open_connections == 0)
+
+
+async def test_deadline_in_time(server: FakeApiServer) -> None:
+    """When a stream ends before its deadline, nothing should be left of it."""
+    server.faults.add(match("watch"), faults.Script(b"one\n", faults.Wait(100)))
+    async with server.api_client() as api:
+        async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
+            with transport.deadline(response, 330, "watch widgets"):
+                assert [line async for line in each(lines_of(response))] == [b"one"]
+        await asyncio.sleep(1000)
+        assert json.loads(await fetch(api))["kind"] == "WidgetList"
+
+
+async def test_an_unread_answer_is_dropped(server: FakeApiServer) -> None:
+    """When a reader leaves an answer that has arrived in full, it should not stay in memory with the idle connection."""
+    async with server.api_client() as api:
+        async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
+            await response.content.wait_eof()
+        assert response.content.at_eof()

@@ -1,0 +1,677 @@
+"""Leader election over HTTP, with both clients; what meets what in which order is for `test_leaderelection_simulation.py`."""
+
+from __future__ import annotations
+
+import asyncio
+import doctest
+import logging
+import random
+import re
+import socket
+import sys
+import threading
+import time
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer import Resource
+from informer.controller import LeaderElector, Leadership, NotLeaderError
+from informer.controller.leaderelection import elector as leaderelection
+from informer.testing import End, FakeApiServer, faults, match
+from tests.clients import CLIENTS, open_client
+from tests.processes import finished
+
+from .election import Answer, Server, World
+
+LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([LEASES]) as made:
+        yield made
+
+
+@pytest.fixture(params=CLIENTS)
+async def api(server: FakeApiServer, request: pytest.FixtureRequest) -> AsyncIterator[Any]:
+    async with open_client(request.param, server.url) as made:
+        yield made
+
+
+def lease(server: FakeApiServer) -> dict[str, Any]:
+    return server.get(LEASES, "operator", namespace="default")["spec"]
+
+
+def hold(server: FakeApiServer, holder: str = "go", seconds: int = 15) -> None:
+    """As another process."""
+    spec = {"holderIdentity": holder, "leaseDurationSeconds": seconds, "leaseTransitions": 4}
+    server.create(LEASES, {"metadata": {"name": "operator", "namespace": "default"}, "spec": spec})
+
+
+class Candidate:
+    """Leads until it is told to stop, in a task of its own."""
+
+    def __init__(self, api: Any, **settings: Any) -> None:
+        self.elector = LeaderElector(api, "operator", **settings)
+        self.since: float | None = None
+        self.until: float | None = None
+        self.leadership: Leadership | None = None
+        self.stop = asyncio.Event()
+        self.task = asyncio.create_task(self._run())
+
+    async def _run(self) -> None:
+        async with self.elector.lead() as self.leadership:
+            self.since = now()
+            try:
+                await self.stop.wait()
+            finally:
+                self.until = now()
+
+
+@asynccontextmanager
+async def candidates(*apis: Any, **settings: Any) -> AsyncIterator[list[Candidate]]:
+    made = [Candidate(api, **settings) for api in apis]
+    try:
+        yield made
+    finally:
+        for one in made:
+            one.task.cancel()
+        await asyncio.gather(*(one.task for one in made), return_exceptions=True)
+
+
+async def test_one_leads_and_the_next_follows(server: FakeApiServer, api: Any) -> None:
+    """When a leader ends, it should release the lease, and a standby should lead within `retry_period`."""
+    async with candidates(api, api) as both:
+        await asyncio.sleep(60)
+        first, second = sorted(both, key=lambda one: one.since is None)
+        assert first.since is not None
+        assert second.since is None
+        assert lease(server)["holderIdentity"] == first.elector.identity
+        first.stop.set()
+        await first.task
+        released = now()
+        assert lease(server)["holderIdentity"] == ""
+        await asyncio.sleep(2.1)
+        assert second.since is not None
+        assert second.since <= released + 2
+        assert lease(server)["leaseTransitions"] == 1
+
+
+@pytest.mark.parametrize("error", [ValueError("a bug"), asyncio.CancelledError(), KeyboardInterrupt()])
+async def test_a_body_that_raises(server: FakeApiServer, api: Any, error: BaseException) -> None:
+    """When the body raises, the lease should be released all the same, and the error go on as it is."""
+    with pytest.raises(type(error)) as caught:
+        async with LeaderElector(api, "operator").lead():
+            raise error
+    assert caught.value is error
+    assert lease(server)["holderIdentity"] == ""
+
+
+async def test_the_record(server: FakeApiServer, api: Any) -> None:
+    """When a Go program reads the lease, it should find what client-go writes, field for field."""
+    hold(server, "")
+    async with LeaderElector(api, "operator", identity="me").lead():
+        first = lease(server)
+        await asyncio.sleep(3)
+        second = lease(server)
+    moment = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z")
+    assert sorted(first) == ["acquireTime", "holderIdentity", "leaseDurationSeconds", "leaseTransitions", "renewTime"]
+    assert (first["holderIdentity"], first["leaseDurationSeconds"], first["leaseTransitions"]) == ("me", 15, 5)
+    assert moment.fullmatch(first["acquireTime"])
+    assert first["acquireTime"] == first["renewTime"]
+    assert second["renewTime"] > first["renewTime"]
+    assert second == {**first, "renewTime": second["renewTime"]}
+    released = lease(server)
+    assert released["acquireTime"] == released["renewTime"] > second["renewTime"]
+    assert {**released, "acquireTime": "", "renewTime": ""} == {
+        "holderIdentity": "",
+        "leaseDurationSeconds": 1,
+        "leaseTransitions": 5,
+        "acquireTime": "",
+        "renewTime": "",
+    }
+
+
+async def test_metadata_is_kept(server: FakeApiServer, api: Any) -> None:
+    """When somebody has labelled the lease, renewals should keep the label, and a new one should cost no leadership."""
+    hold(server, "")
+    async with LeaderElector(api, "operator").lead():
+        server.patch(LEASES, "operator", {"metadata": {"labels": {"team": "shop"}}}, namespace="default")
+        await asyncio.sleep(30)
+    assert server.get(LEASES, "operator", namespace="default")["metadata"]["labels"] == {"team": "shop"}
+
+
+@pytest.mark.parametrize("renewing", [True, False])
+async def test_a_lease_of_another_process(server: FakeApiServer, api: Any, renewing: bool) -> None:
+    """When another process holds the lease, it should be waited for as long as it renews, and its own duration after that."""
+    hold(server, seconds=30)
+    start = now()
+    async with candidates(api) as [standby]:
+        for number in range(20 if renewing else 0):
+            await asyncio.sleep(5)
+            # A clock that is years off: only that it changes counts.
+            patch = {"spec": {"renewTime": f"1999-01-01T00:00:{number:02}.000000Z"}}
+            server.patch(LEASES, "operator", patch, namespace="default")
+        renewed = now()
+        await asyncio.sleep(29.9)
+        assert standby.since is None
+        await asyncio.sleep(5)
+        assert standby.since is not None
+        assert renewed + 30 <= standby.since <= renewed + 34
+    assert renewed - start == (100 if renewing else 0)
+
+
+TROUBLES: dict[str, faults.Fault] = {
+    "reset": faults.NoAnswer(End.RESET),
+    "silence": faults.NoAnswer(),
+    "429": faults.status_answer(429, "TooManyRequests", "slow down", retry_after=60),
+    "401": faults.status_answer(401, "Unauthorized", "who?"),
+    "403": faults.status_answer(403, "Forbidden", "no"),
+    "404": faults.Answer(404, "404 page not found", content_type="text/plain"),
+    "409": faults.status_answer(409, "Conflict", "changed"),
+    "503": faults.Answer(503, "<html>down</html>", content_type="text/html"),
+    "login page": faults.Answer(200, "<html>log in</html>", content_type="text/html"),
+    "no lease": faults.Answer(200, [1]),
+    "redirect": faults.Answer(302, "", headers={"Location": "/login"}),
+}
+
+
+@pytest.mark.parametrize("trouble", TROUBLES)
+async def test_renewals_that_fail(server: FakeApiServer, api: Any, trouble: str) -> None:
+    """When renewals fail for less than the deadline, in whatever way, the leader should stay."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        for _ in range(3):
+            rule = server.faults.add(match(resource=LEASES), TROUBLES[trouble], times=None)
+            await asyncio.sleep(4.5)
+            server.faults.remove(rule)
+            await asyncio.sleep(10)
+        assert leader.until is None
+
+
+async def test_an_outage(server: FakeApiServer, api: Any) -> None:
+    """When no renewal succeeds until the deadline, the body should be cancelled then, and the lease be left to run out."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        [*_, renewal] = server.requests
+        await server.stop()
+        with pytest.raises(NotLeaderError, match="default/operator was lost: not renewed for 10 s .*Connect"):
+            await leader.task
+        assert leader.until == pytest.approx(renewal.time + 10, abs=0.01)
+        assert leader.leadership is not None
+        with pytest.raises(NotLeaderError):
+            leader.leadership.check()
+        await server.start()
+        await asyncio.sleep(1)
+        assert lease(server)["holderIdentity"] == leader.elector.identity
+
+
+async def slow_answer(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
+    """It is done at once, and the answer comes 4 s later."""
+
+    async def hold_back(data: bytes, send: Callable[[bytes], Awaitable[None]]) -> None:
+        await asyncio.sleep(4)
+        await send(data)
+
+    exchange.filters.append(hold_back)
+    await proceed()
+
+
+@pytest.mark.parametrize("kind", ["held", "dropped", "answers lost", "refused"])
+async def test_stalls(server: FakeApiServer, kind: str) -> None:
+    """When the server stalls at any moment, and is back just before the renew deadline or sooner, the leader should stay."""
+
+    async def stall(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
+        fault = {
+            "held": faults.Delay(end - now()),
+            "dropped": faults.NoAnswer(),
+            "answers lost": faults.Cut(after_bytes=0, then=End.STALL),
+            "refused": TROUBLES["503"],
+        }[kind]
+        await fault(exchange, proceed)
+
+    end = 0.0
+    server.faults.add(match(resource=LEASES, when=lambda _request: now() < end), stall, times=None)
+    async with server.api_client() as api, LeaderElector(api, "operator").lead() as leadership:
+        for since_renewal, seconds in [(0.1, 5.5), (1.9, 5.5), (1.0, 7.0), (1.99, 7.8), (1.0, 8.8), (0.01, 9.8)]:
+            await asyncio.sleep(server.requests[-1].time + 2 + since_renewal - now())
+            end = now() + seconds
+            await asyncio.sleep(seconds + 5)
+            leadership.check()
+    assert (lease(server)["holderIdentity"], lease(server)["leaseTransitions"]) == ("", 0)
+
+
+@pytest.mark.parametrize("fault", [faults.Delay(2.5), faults.Delay(4.5), slow_answer], ids=["2.5", "4.5", "answer"])
+async def test_a_slow_server(server: FakeApiServer, api: Any, fault: faults.Fault) -> None:
+    """When every request takes longer than `retry_period`, overlapping attempts should not get in each other's way."""
+    async with LeaderElector(api, "operator").lead() as leadership:
+        rule = server.faults.add(match(resource=LEASES), fault, times=None)
+        await asyncio.sleep(40)
+        leadership.check()
+        server.faults.remove(rule)
+    await server.wait_until(lambda: server.open_connections == 0, timeout=10)
+
+
+async def test_a_late_answer(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When a renewal is answered just before the deadline and later attempts not at all, it should count, and be logged as late."""
+    async with LeaderElector(api, "operator").lead() as leadership:
+        server.faults.add(match("update", LEASES), faults.Delay(7.9))
+        rule = server.faults.add(match("get", LEASES), faults.NoAnswer(), times=None)
+        await asyncio.sleep(15)
+        leadership.check()
+        server.faults.remove(rule)
+    assert caplog.text.count("tries again: no answer") == 1
+
+
+async def test_many_refused_writes(server: FakeApiServer) -> None:
+    """When reads work and a hundred writes in a row fail before the deadline, the leader should still know its own record."""
+    async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
+        rule = server.faults.add(match("update", LEASES), TROUBLES["503"], times=110)
+        await asyncio.sleep(6)
+        leadership.check()
+        assert rule.left == 0
+
+
+async def test_few_attempts(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When every renewal is refused, there should be at most ten attempts, and one log line for each kind of request."""
+    with pytest.raises(NotLeaderError):
+        async with server.api_client() as api, LeaderElector(api, "operator").lead():
+            rule = server.faults.add(match(resource=LEASES), TROUBLES["429"], times=None)
+            await asyncio.sleep(60)
+    assert rule.hits <= 10
+    assert caplog.text.count("could not renew") == 2
+
+
+async def test_a_slow_renewal(server: FakeApiServer, api: Any) -> None:
+    """When the answer of the last renewal was slow, the deadline should count from when the request was sent."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        server.faults.add(match("update", LEASES), slow_answer)
+        server.faults.add(match(resource=LEASES), faults.status_answer(503, "", "down"), times=None)
+        renewed = len(server.requests)
+        with pytest.raises(NotLeaderError, match="503"):
+            await leader.task
+        assert leader.until == pytest.approx(server.requests[renewed].time + 10, abs=0.01)
+
+
+async def test_a_slow_first_sight(server: FakeApiServer, api: Any) -> None:
+    """When a standby hears late of a lease, its duration should count from then: it may have been renewed meanwhile."""
+    hold(server)
+    server.faults.add(match("get", LEASES), faults.Delay(4))
+    start = now()
+    async with candidates(api) as [standby]:
+        await asyncio.sleep(30)
+        assert standby.since is not None
+        assert start + 4 + 15 <= standby.since <= start + 4 + 15 + 2
+
+
+async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> None:
+    """When the body had to be cancelled, its threads may still write: the lease should run out, though it could be released."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        end = server.requests[-1].time + 9.99
+        down = match(resource=LEASES, when=lambda _request: now() < end)
+        server.faults.add(down, faults.status_answer(503, "", "down"), times=None)
+        with pytest.raises(NotLeaderError):
+            await leader.task
+        assert lease(server)["holderIdentity"] == leader.elector.identity
+
+
+@pytest.mark.parametrize("steps", range(6))
+async def test_cancelled_again_at_the_end(server: FakeApiServer, api: Any, steps: int) -> None:
+    """When the caller is cancelled a second time, at any step of the end, a lease that is to run out should not be released."""
+    async with candidates(api) as (one,):
+        await asyncio.sleep(5)
+        assert one.leadership is not None
+        one.leadership.keep_lease()
+        one.task.cancel()
+        for _ in range(steps):
+            await asyncio.sleep(0)
+        one.task.cancel()
+        await asyncio.wait([one.task])
+    assert lease(server)["holderIdentity"] == one.elector.identity
+
+
+async def test_another_holder(server: FakeApiServer, api: Any) -> None:
+    """When another process has taken the lease, which takes a deleted one, the leader should end with the next renewal."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        server.delete(LEASES, "operator", namespace="default")
+        hold(server, "go")
+        deleted = now()
+        with pytest.raises(NotLeaderError, match="'go' holds it"):
+            await leader.task
+        assert now() <= deleted + 4
+        assert lease(server)["holderIdentity"] == "go"
+
+
+async def test_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
+    """When somebody deletes the lease and nobody takes it, the leader should make it again and go on."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        server.delete(LEASES, "operator", namespace="default")
+        await asyncio.sleep(60)
+        assert leader.until is None
+        assert lease(server)["holderIdentity"] == leader.elector.identity
+
+
+async def test_one_identity_for_two(server: FakeApiServer, api: Any) -> None:
+    """When two processes have the same identity, such as a restarted container, they should not both lead."""
+    async with candidates(api, api, identity="pod-0") as both:
+        await asyncio.sleep(60)
+        assert [one.since is None for one in both].count(True) == 1
+
+
+async def test_lost_answers(server: FakeApiServer, api: Any) -> None:
+    """When the API server gets every second renewal and the answer is lost, the leader should stay."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        for _ in range(10):
+            server.faults.add(match("update", LEASES), faults.Cut(after_bytes=0, then=End.RESET))
+            await asyncio.sleep(6)
+        assert leader.until is None
+
+
+@pytest.mark.parametrize("package", CLIENTS)
+async def test_a_client_whose_connections_are_all_taken(server: FakeApiServer, package: str) -> None:
+    """When no connection of the caller's client is free or alive, the lease should be renewed all the same."""
+    async with open_client(package, server.url, connection_pool_maxsize=1) as api:
+        server.faults.add(match("list", LEASES), faults.NoAnswer())
+        path, arguments = LEASES.path("default"), {"auth_settings": ["BearerToken"]}
+        if hasattr(api, "param_serialize"):
+            call = api.call_api(*await api.param_serialize("GET", path, **arguments))
+        else:
+            call = api.call_api(path, "GET", **arguments, _preload_content=False)
+        silent = asyncio.create_task(call)
+        async with candidates(api) as [leader]:
+            await asyncio.sleep(60)
+            assert leader.since is not None
+            assert leader.until is None
+        silent.cancel()
+        await asyncio.wait([silent])
+
+
+async def test_a_client_that_is_wrapped(server: FakeApiServer, api: Any) -> None:
+    """When the client is an object that passes everything on, it should do, with the connections that it has."""
+
+    class Wrapper:
+        def __init__(self) -> None:
+            self._inner = api
+
+        def __getattr__(self, name: str) -> Any:
+            return getattr(self._inner, name)
+
+    async with LeaderElector(Wrapper(), "operator").lead():
+        await asyncio.sleep(30)
+    async with LeaderElector(api, "operator").lead():  # and the client is still open
+        assert lease(server)["leaseTransitions"] == 1
+
+
+async def test_a_connection_that_goes_silent(server: FakeApiServer, api: Any) -> None:
+    """When the connection of the renewals goes silent, the next one should get through in time over a new one."""
+    async with candidates(api) as [leader]:
+        for _ in range(5):
+            await asyncio.sleep(15)
+            server.faults.add(match(resource=LEASES), faults.NoAnswer())
+        await asyncio.sleep(15)
+        assert leader.until is None
+
+
+async def test_no_connection_is_left(server: FakeApiServer, api: Any) -> None:
+    """When `lead` is over, also as a standby, its connections should be closed."""
+    async with LeaderElector(api, "operator").lead():
+        async with candidates(api, api):
+            await asyncio.sleep(10)
+            assert server.open_connections == 3
+    await server.wait_until(lambda: server.open_connections == 0, timeout=5)
+
+
+async def test_a_standby_that_ends(server: FakeApiServer, api: Any) -> None:
+    """When a candidate is cancelled while its request for the lease is under way, nobody should wait for the lease to run out."""
+    server.faults.add(match("create", LEASES), faults.Delay(1))
+    async with candidates(api) as [standby]:
+        await asyncio.sleep(0.5)
+        standby.task.cancel()
+        await asyncio.wait([standby.task])
+    start = now()
+    async with LeaderElector(api, "operator").lead():
+        assert now() <= start + 3
+
+
+async def test_a_renewal_that_arrives_late() -> None:
+    """When a cancelled renewal arrives just before the release, the lease should be released all the same."""
+    server = Server(World(), random.Random(0))
+    under_way: list[Any] = []
+
+    class Api:
+        async def call_api(self, path: str, method: str, /, *_: Any, body: Any = None, **_more: Any) -> Any:
+            if method == "PUT" and body["spec"]["holderIdentity"] and not under_way:
+                under_way.append(body)
+                await asyncio.sleep(60)
+            answer = Answer(*server.handle(method, body))
+            if method == "GET" and under_way and under_way[0]:
+                server.handle("PUT", under_way[0])
+                under_way[0] = None
+            return answer
+
+    async with LeaderElector(Api(), "operator").lead():
+        await asyncio.sleep(3)
+    assert under_way == [None]
+    assert server.lease is not None
+    assert server.lease["spec"]["holderIdentity"] == ""
+
+
+@pytest.mark.parametrize(
+    "trouble",
+    [
+        faults.status_answer(429, "TooManyRequests", "slow down", retry_after=1),
+        faults.status_answer(500, "InternalError", "etcdserver: leader changed"),
+        faults.Cut(after_bytes=0),
+    ],
+    ids=["overloaded", "error", "connection cut"],
+)
+@pytest.mark.parametrize("verb", ["get", "update"])
+async def test_a_release_that_fails_at_first(server: FakeApiServer, api: Any, trouble: Any, verb: str) -> None:
+    """When the server cannot take the release at once, it should be sent again, or the next leader would wait for 15 s."""
+    async with LeaderElector(api, "operator").lead():
+        server.faults.add(match("update", LEASES), trouble, times=1)
+        if verb == "get":
+            server.faults.add(match("get", LEASES), trouble, times=1)
+    assert lease(server)["holderIdentity"] == ""
+
+
+async def test_the_release_does_not_hold_up_the_end(server: FakeApiServer, api: Any) -> None:
+    """When the API server is silent in the end, the body should be over in a few seconds."""
+    async with LeaderElector(api, "operator").lead():
+        server.faults.add(match(resource=LEASES), faults.NoAnswer(), times=None)
+        start = now()
+    assert now() <= start + 6
+
+
+async def test_a_blocked_event_loop(server: FakeApiServer, api: Any) -> None:
+    """When code goes on after the event loop was blocked for too long, its next check should stop it, before any timer fires."""
+    loop = asyncio.get_running_loop()
+    with pytest.raises(NotLeaderError, match="not renewed for 10 s"):
+        async with LeaderElector(api, "operator").lead() as leadership:
+            leadership.check()
+            loop._jump(9.9)  # type: ignore[attr-defined]
+            leadership.check()
+            loop._jump(0.2)  # type: ignore[attr-defined]
+            leadership.check()
+
+
+async def test_a_check_after_the_end(server: FakeApiServer, api: Any) -> None:
+    """When something checks after `lead` is over, such as a forgotten task, it should be refused; in a thread it works too."""
+    async with LeaderElector(api, "operator").lead() as leadership:
+        await asyncio.to_thread(leadership.check)
+    with pytest.raises(NotLeaderError, match="given back"):
+        leadership.check()
+
+
+@pytest.mark.parametrize("error", [None, ValueError("while cleaning up")])
+async def test_a_body_that_hides_its_cancellation(server: FakeApiServer, api: Any, error: Exception | None) -> None:
+    """When the body swallows its cancellation or raises something else, the caller should hear of the lost lease."""
+    with pytest.raises(NotLeaderError) as caught:
+        async with LeaderElector(api, "operator").lead():
+            await server.stop()
+            try:
+                await asyncio.sleep(60)
+            except asyncio.CancelledError:
+                if error is not None:
+                    raise error from None
+    assert error is None or caught.value.__cause__ is error
+
+
+async def test_a_short_traceback(server: FakeApiServer, api: Any) -> None:
+    """When a lost lease ends the process, its traceback should show that error alone, not how the body was cancelled."""
+    with pytest.raises(NotLeaderError) as caught:
+        async with LeaderElector(api, "operator").lead():
+            await server.stop()
+            await asyncio.sleep(60)
+    assert "".join(traceback.format_exception(caught.value)).count("Traceback") == 1
+
+
+async def test_two_cancellations(server: FakeApiServer, api: Any) -> None:
+    """When the caller is cancelled while the lost lease cancels the body, it should stay cancelled."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(5)
+        [*_, renewal] = server.requests
+        await server.stop()
+        asyncio.get_running_loop().call_at(renewal.time + 10, leader.task.cancel)
+        await asyncio.wait([leader.task])
+        assert leader.task.cancelled()
+        assert leader.until == pytest.approx(renewal.time + 10, abs=0.01)
+
+
+async def test_standbys_say_who_leads(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When another process holds the lease, the log should name it once."""
+    caplog.set_level("INFO")
+    hold(server, seconds=3600)
+    async with candidates(api):
+        await asyncio.sleep(60)
+    assert [one.getMessage() for one in caplog.records if "'go' holds it" in one.getMessage()] != []
+    assert len([one for one in caplog.records if one.name == "informer.leaderelection"]) == 1
+
+
+async def test_standbys_say_why_once(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When a candidate may not read leases, its log should say so, and not every two seconds."""
+    server.forbid(LEASES)
+    async with candidates(api):
+        await asyncio.sleep(60)
+    [record] = [one for one in caplog.records if one.name == "informer.leaderelection" and one.levelno >= 30]
+    assert "403 Forbidden" in record.getMessage()
+
+
+@pytest.mark.parametrize(
+    ("wrong", "message"),
+    [
+        ({"lease_duration": 10}, "renew_deadline < lease_duration"),
+        ({"retry_period": 9.0}, "renew_deadline < lease_duration"),
+        ({"retry_period": 0}, "renew_deadline < lease_duration"),
+        ({"renew_deadline": float("nan")}, "renew_deadline < lease_duration"),
+        ({"lease_duration": float("inf")}, "renew_deadline < lease_duration"),
+        ({"lease_duration": 15.5}, "whole seconds"),
+        ({"identity": ""}, "empty identity"),
+        ({"identity": " "}, "empty identity"),
+        ({"namespace": "a/b"}, "namespace"),
+        ({"name": ""}, "needs a name"),
+        ({"name": "Website_Operator"}, "try 'website-operator'"),
+    ],
+)
+async def test_impossible_settings(server: FakeApiServer, wrong: dict[str, Any], message: str) -> None:
+    """When an election could not work, it should be refused before it begins."""
+    async with server.api_client() as api:
+        with pytest.raises(ValueError, match=message):
+            LeaderElector(api, **{"name": "operator", **wrong})
+
+
+async def test_defaults(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When nothing is said, the identity should be unique, and the namespace the pod's own."""
+    async with server.api_client() as api:
+        one, other = (LeaderElector(api, "operator") for _ in range(2))
+        assert one.identity != other.identity
+        assert one.identity.startswith(f"{socket.gethostname()}_")
+        assert "default/operator" in repr(one)
+        file = tmp_path / "namespace"
+        file.write_text("shop\n")
+        monkeypatch.setattr(leaderelection, "_NAMESPACE_FILE", file)
+        assert "shop/operator" in repr(LeaderElector(api, "operator"))
+
+
+# ---------------------------------------------------------------- the end of the process
+
+SHORT = {"lease_duration": 2, "renew_deadline": 0.6, "retry_period": 0.2}
+
+
+def block(until: threading.Event) -> None:
+    until.wait(10)
+
+
+def block_with_the_log(until: threading.Event) -> None:
+    """As code does that writes into a full pipe."""
+    handler, log = logging.StreamHandler(), logging.getLogger("informer.leaderelection")
+    log.addHandler(handler)
+    handler.acquire()
+    try:
+        until.wait(10)
+    finally:
+        handler.release()
+        log.removeHandler(handler)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("blocking", [block, block_with_the_log])
+async def test_a_body_that_cannot_be_cancelled(
+    server: FakeApiServer, blocking: Callable[[threading.Event], None]
+) -> None:
+    """When the body blocks the event loop, the process should end before a standby leads, whatever the body holds."""
+    ended, reasons = threading.Event(), []
+
+    def on_fatal(reason: str) -> None:
+        reasons.append((time.monotonic(), reason))
+        ended.set()
+
+    async with server.api_client() as api:
+        with pytest.raises(NotLeaderError):
+            async with LeaderElector(api, "operator", on_fatal=on_fatal, **SHORT).lead():
+                start = time.monotonic()
+                blocking(ended)
+                await asyncio.sleep(1)
+    [(moment, reason)] = reasons
+    assert 0.6 < moment - start < 2
+    assert "this process ends" in reason
+
+
+@pytest.mark.real_time
+async def test_the_process_really_ends(server: FakeApiServer) -> None:
+    """When nothing else is said, the process should end with status 1, and its log should say why."""
+    program = f"""
+import asyncio, time
+from kubernetes_asyncio.client import ApiClient, Configuration
+from informer.controller import LeaderElector
+
+async def main():
+    async with ApiClient(Configuration(host={server.url!r})) as api, LeaderElector(api, "operator", **{SHORT}).lead():
+        time.sleep(60)
+
+asyncio.run(main())
+"""
+    child = await asyncio.create_subprocess_exec(sys.executable, "-c", program, stderr=asyncio.subprocess.PIPE)
+    _, errors = await finished(child)
+    assert child.returncode == 1
+    assert b"this process ends" in errors
+
+
+def test_the_example() -> None:
+    """When the module's example is run, it should print what it says."""
+    assert doctest.testmod(leaderelection).failed == 0
+    assert doctest.testmod(leaderelection).attempted > 0

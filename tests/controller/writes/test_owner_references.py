@@ -1,0 +1,318 @@
+"""No write makes the garbage collector delete an object that would have stayed."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+
+import pytest
+
+from eviction import Requeue
+from informer import ApiError
+from informer.testing import faults, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    NODES,
+    SECRETS,
+    WEBSITES,
+    config_map,
+    once,
+    operating,
+    owners,
+    owning,
+    reference,
+    website,
+)
+from tests.controller.writes.collector import Collector
+
+CASCADES = ["Background", "Foreground", "Orphan"]
+HOLD = {"metadata": {"finalizers": ["example.test/hold"]}}
+CHANGED = config_map() | {"data": {"a": "changed"}}
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+@pytest.fixture(autouse=True)
+def collector(server):
+    server.add_resource(NODES)
+    server.add_resource(SECRETS)
+    return Collector(server, WEBSITES, CONFIG_MAPS, NODES, SECRETS)
+
+
+@pytest.fixture
+def parent(server):
+    """An owner of a kind that no informer follows."""
+    return server.create(SECRETS, {"metadata": {"name": "parent", "namespace": "shop"}})
+
+
+@pytest.mark.parametrize("seen", [True, False], ids=["seen", "unseen"])
+@pytest.mark.parametrize("in_body", [True, False], ids=["in the body", "added"])
+@pytest.mark.parametrize("stage", ["marked", "orphaned", "held", "gone", "replaced"])
+async def test_orphaned_during_a_run(server, site, collector, stage, in_body, seen):
+    """When the owner is deleted with --cascade=orphan during its run, its object should stay, however far that has got."""
+    body = config_map(ownerReferences=[reference(site, controller=True)]) if in_body else config_map()
+    if stage == "held":
+        server.patch(WEBSITES, "a", HOLD, namespace="shop")
+
+    async def act(_, context):
+        await context.apply(CONFIG_MAPS, body)
+        with nullcontext() if seen else server.drop_events():
+            server.delete(WEBSITES, "a", namespace="shop", propagation="Orphan")
+            for _ in range({"marked": 0, "orphaned": 1}.get(stage, 2)):
+                collector.step()
+            if stage == "replaced":
+                server.create(WEBSITES, website())
+        await asyncio.sleep(1)
+        await context.apply(CONFIG_MAPS, body | {"data": {"a": "changed"}})
+
+    with nullcontext() if stage == "marked" else pytest.raises(ApiError, match="409.*its owner Website a"):
+        await once(server, act, owning())
+    collector.settle()
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
+
+
+@pytest.mark.parametrize("cascade", CASCADES)
+async def test_adoption_after_a_retry_after(server, collector, cascade):
+    """When the owner is deleted while a take-over waits for a busy server, it should not take the object along."""
+    theirs = server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    busy = faults.status_answer(429, "TooManyRequests", "busy", retry_after=2)
+    server.faults.add(match(when=lambda request: b"ownerReferences" in request.body), busy)
+    asyncio.get_running_loop().call_later(
+        1, lambda: server.delete(WEBSITES, "a", namespace="shop", propagation=cascade)
+    )
+    with pytest.raises(ApiError, match="409"):
+        await once(server, lambda _, context: context.apply(CONFIG_MAPS, CHANGED, adopt=True), owning())
+    collector.settle()
+    assert server.objects(CONFIG_MAPS) == [theirs]
+
+
+PATHS = {
+    "apply": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), adopt=True),
+    "unowned": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), owned=False),
+    "shared": lambda context, ones: context.apply(CONFIG_MAPS, config_map(ownerReferences=ones), shared=True),
+    "create": lambda context, ones: context.get_or_create(CONFIG_MAPS, config_map("new", ownerReferences=ones)),
+    "patch": lambda context, ones: context.patch({"metadata": {"ownerReferences": ones}}),
+}
+
+
+@pytest.mark.parametrize("write", PATHS.values(), ids=PATHS)
+async def test_references_of_the_author(server, collector, parent, write):
+    """When a body names an owner that the collector would not count, it should be refused, or left out beside a good one."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    node = server.create(NODES, {"metadata": {"name": "node"}})
+    elsewhere = server.create(SECRETS, {"metadata": {"name": "far", "namespace": "other"}})
+    going = server.create(SECRETS, {"metadata": {"name": "going", "namespace": "shop"}})
+    server.delete(SECRETS, "going", namespace="shop", propagation="Foreground")
+    bad = [
+        reference(elsewhere),
+        reference(going),
+        reference(parent, uid="old"),
+        reference(parent, name="typo"),
+        reference(parent, kind="ConfigMap"),
+        reference(node, uid="older"),
+    ]
+
+    async def act(_, context):
+        for one in bad:
+            with pytest.raises(ApiError, match="409.*is not written"):
+                await write(context, [one])
+        with pytest.raises(ValueError, match="apiVersion, kind, name and uid"):
+            await write(context, [{"name": "parent"}])
+        return await write(context, [reference(node), reference(going), reference(parent)])
+
+    assert owners(await once(server, act)) == ["node", "parent"]
+    collector.settle()
+    assert collector.deleted == []
+
+
+async def test_owner_out_of_reach(server, site, caplog):
+    """When a body names the run's object from another namespace or from none, it should not be sent."""
+    ones = [reference(site)]
+    with pytest.raises(ValueError, match="other/c cannot be owned by shop/a"):
+        await once(
+            server, lambda _, context: context.apply(CONFIG_MAPS, config_map(namespace="other", ownerReferences=ones))
+        )
+    node = await once(
+        server, lambda _, context: context.apply(NODES, {"metadata": {"name": "n", "ownerReferences": ones}})
+    )
+    assert owners(node) == []
+    assert "nodes.v1 is cluster-scoped" in caplog.text
+
+
+@pytest.mark.parametrize("path", ["apply", "patch"])
+@pytest.mark.parametrize("readable", [True, False])
+async def test_orphaned_by_another_owner(server, collector, parent, path, readable):
+    """When another owner has orphaned an object, it should not be put back, even if the operator may not read that owner."""
+    if not readable:
+        server.forbid(SECRETS)
+
+    async def act(_, context):
+        assert owners(await PATHS[path](context, [reference(parent)])) == ["parent"]
+        server.delete(SECRETS, "parent", namespace="shop", propagation="Orphan")
+        collector.settle()
+        await PATHS[path](context, [reference(parent, controller=True)])
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act)
+    collector.settle()
+    assert collector.deleted == []
+
+
+@pytest.mark.parametrize("path", ["apply", "patch"])
+@pytest.mark.parametrize("cache", ["cached", "no managed fields"])
+async def test_the_last_living_owner(server, collector, parent, path, cache):
+    """When a write would leave only an owner that is gone, it should be refused."""
+    node = server.create(NODES, {"metadata": {"name": "node"}})
+
+    async def act(_, context):
+        await PATHS[path](context, [reference(parent, controller=True), reference(node)])
+        server.delete(SECRETS, "parent", namespace="shop")
+        await asyncio.sleep(1)
+        await PATHS[path](context, [reference(parent, controller=True)])
+
+    with pytest.raises(ApiError, match="409"):
+        await once(server, act, CACHES[cache])
+    collector.settle()
+    assert collector.deleted == []
+
+
+@pytest.mark.parametrize("path", ["patch", "delete"])
+async def test_the_finalizer_orphan_stays(server, collector, path):
+    """When a run sets the finalizers of an object that is orphaning its dependents, or deletes it, they should stay."""
+    server.patch(WEBSITES, "a", HOLD, namespace="shop")
+
+    async def act(_, context):
+        await context.apply(CONFIG_MAPS, config_map())
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Orphan")
+        await asyncio.sleep(1)
+        await (context.patch({"metadata": {"finalizers": []}}) if path == "patch" else context.delete(WEBSITES, "a"))
+
+    await once(server, act)
+    collector.settle()
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
+
+
+@pytest.mark.parametrize("cascade", CASCADES)
+@pytest.mark.parametrize("call", ["apply", "get_or_create"])
+@pytest.mark.parametrize("slow", [False, True], ids=["", "slow dependent"])
+async def test_a_finalizer(server, collector, caplog, cascade, call, slow):
+    """When a finalizer creates a job, it should last for the clean-up and then follow the cascade, as an earlier object does."""
+    jobs = []
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(), adopt=False)
+
+    async def finalize(_, context):
+        jobs.append((await getattr(context, call)(CONFIG_MAPS, config_map("job"))).uid)
+        collector.settle()
+        await context.apply(CONFIG_MAPS, CHANGED, adopt=False)
+        return Requeue.after(1) if len(jobs) < 4 else None
+
+    async with operating(server, reconcile, lambda _, one: one.finalizer("example.test/job", finalize)):
+        await asyncio.sleep(1)
+        if slow:
+            server.patch(CONFIG_MAPS, "c", HOLD, namespace="shop")
+        server.delete(WEBSITES, "a", namespace="shop", propagation=cascade)
+        await asyncio.sleep(10)
+    server.patch(CONFIG_MAPS, "c", {"metadata": {"finalizers": []}}, namespace="shop")
+    collector.settle()
+    assert (len(jobs), len(set(jobs)), server.objects(WEBSITES), caplog.text) == (4, 1, [], "")
+    assert len(server.objects(CONFIG_MAPS)) == (2 if cascade == "Orphan" else 0)
+
+
+async def test_applying_the_runs_own_object(server):
+    """When a run applies its own object, it should neither own itself nor come back after its deletion."""
+
+    async def act(_, context):
+        assert owners(await context.apply(WEBSITES, website(size=1), adopt=False)) == []
+        server.delete(WEBSITES, "a", namespace="shop")
+        await context.apply(WEBSITES, website(size=2))
+
+    with pytest.raises(ApiError, match="404"):
+        await once(server, act)
+    assert server.objects(WEBSITES) == []
+
+
+async def test_a_busy_object(server):
+    """When an object changes before each request, it should be applied all the same."""
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map()))
+
+    async def change(_exchange, proceed):
+        server.patch(CONFIG_MAPS, "c", {"data": {"beat": server.resource_version}}, namespace="shop")
+        await proceed()
+
+    server.faults.add(match("patch", CONFIG_MAPS), change, times=None)
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, CHANGED, adopt=False))
+    assert (found["data"]["a"], owners(found)) == ("changed", ["a"])
+
+
+async def test_an_unreadable_owner(server, site, collector, parent):
+    """When an owner may not be read, it should be judged by what other objects have said about it."""
+    ones = [reference(parent, controller=True)]
+    server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=ones))
+    server.forbid(SECRETS)
+
+    async def act(_, context):
+        with pytest.raises(ValueError, match="cannot be owned by shop/parent"):
+            await context.apply(CONFIG_MAPS, config_map(namespace="other", ownerReferences=ones))
+        with server.drop_events():
+            server.delete(SECRETS, "parent", namespace="shop", propagation="Orphan")
+            collector.settle()
+        await context.apply(CONFIG_MAPS, config_map(ownerReferences=ones))
+
+    with pytest.raises(ApiError, match="was removed from its owners"):
+        await once(server, act, owning())
+
+
+@pytest.mark.parametrize("path", ["apply", "patch"])
+async def test_orphaned_between_runs(server, collector, parent, caplog, path):
+    """When an unreadable owner has orphaned an object some runs ago, it should not be put back."""
+    server.forbid(SECRETS)
+    runs = []
+
+    async def reconcile(_, context):
+        runs.append(await context.apply(CONFIG_MAPS, config_map("other")))
+        if len(runs) not in {2, 3}:
+            await PATHS[path](context, [reference(parent)])
+        return Requeue.after(1)
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(0.5)
+        server.delete(SECRETS, "parent", namespace="shop", propagation="Orphan")
+        collector.settle()
+        await asyncio.sleep(4)
+    collector.settle()
+    assert collector.deleted == []
+    assert "allow `get`" in caplog.text
+
+
+async def test_no_right_to_discovery(server, parent):
+    """When the role allows nothing but the write, it should still be sent with the author's owner."""
+    refusal = faults.status_answer(403, "Forbidden", "no")
+    server.faults.add(match(when=lambda request: request.path == "/api/v1"), refusal, times=None)
+    assert owners(await once(server, lambda _, context: PATHS["apply"](context, [reference(parent)]))) == ["parent"]
+
+
+@pytest.mark.parametrize("by", ["the finalizer", "a user"])
+async def test_a_backup_is_kept(server, collector, by):
+    """When an object that a finalizer has created is released before it got its owner, it should never get it."""
+
+    async def finalize(_, context):
+        if not server.objects(CONFIG_MAPS):
+            await context.apply(CONFIG_MAPS, config_map())
+        if by == "a user":
+            server.delete(WEBSITES, "a", namespace="shop", propagation="Orphan")
+            await asyncio.sleep(0.1)
+        else:
+            await context.apply(CONFIG_MAPS, config_map(), owned=False)
+
+    async with operating(server, lambda *_: asyncio.sleep(0), lambda _, one: one.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Foreground")
+        await asyncio.sleep(2)
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]

@@ -1,0 +1,384 @@
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+from attrs import frozen
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from informer import checks
+from informer.core import fix_commands
+from informer.core.objects import KubeObject
+from informer.core.problems import Path as FieldPath
+from informer.core.problems import Problem
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from tests import patches
+
+NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
+NOW = datetime(2026, 11, 29, tzinfo=UTC)
+DURATION, QUANTITY, INT_OR_STRING = (
+    check("spec").expected for check in (checks.duration, checks.quantity, checks.int_or_string)
+)
+DRAIN = Problem(("spec", "nodeDrainTimeout"), '"1"', "missing unit", DURATION)
+
+
+def entry(
+    *problems: Problem, resource: Resource = NODEPOOLS, key: str = "clusters/pool-a", version: str = "7"
+) -> QuarantinedObject:
+    meta = KubeObject(b'{"metadata":{"name":"x"}}', "x").metadata
+    return QuarantinedObject(resource, key, "u1", version, problems, NOW, NOW, 1, meta)
+
+
+def payload(command: str) -> object:
+    words = shlex.split(command)
+    return patches.read(words[words.index("-p") + 1])
+
+
+def test_a_duration_without_unit():
+    """When a duration has no unit, the command should patch that field alone, with a value that the shell asks for."""
+    (command,) = entry(DRAIN).fix_commands()
+    assert command == (
+        "kubectl patch nodepools.v1beta1.hypershift.openshift.io pool-a -n clusters --type=merge"
+        """ -p '{"spec":{"nodeDrainTimeout":"'"${VALUE:?a duration such as 10m}"'"}}'"""
+    )
+
+
+@pytest.mark.parametrize(
+    ("resource", "key", "start"),
+    [
+        (
+            Resource.parse("pods.v1"),
+            "team-a/web-0",
+            ["kubectl", "patch", "pods", "web-0", "-n", "team-a", "--type=merge"],
+        ),
+        (Resource.parse("nodes.v1"), "n1", ["kubectl", "patch", "nodes", "n1", "--type=merge"]),
+        (
+            Resource("example.test", "v1", "gadgets", namespaced=False),
+            "g",
+            ["kubectl", "patch", "gadgets.v1.example.test", "g", "--type=merge"],
+        ),
+        (
+            Resource("example.test", "v1", "widgets"),
+            "a/b",
+            ["kubectl", "patch", "widgets.v1.example.test", "b", "-n", "a", "--type=merge"],
+        ),
+    ],
+)
+def test_how_the_object_is_addressed(resource, key, start):
+    """When the resource is in the core group, a CRD's, namespaced or not, the command should name it as kubectl does."""
+    (command,) = entry(DRAIN, resource=resource, key=key).fix_commands()
+    assert shlex.split(command)[: len(start)] == start
+
+
+def test_one_command_for_the_spec_and_one_for_the_status():
+    """When the spec and the status are bad, there should be one command for each."""
+    status = Problem(("status", "lastSeen"), "0", "no string", "time")
+    first, second = entry(status, DRAIN, Problem(("spec", "size"), '""', "empty", QUANTITY)).fix_commands()
+    assert payload(first) == {"spec": {"nodeDrainTimeout": "$VALUE2", "size": "$VALUE3"}}
+    assert "--subresource=status" not in shlex.split(first)
+    assert "--subresource=status" in shlex.split(second)
+    assert payload(second) == {"status": {"lastSeen": "$VALUE1"}}
+    assert len(entry(status).fix_commands()) == 1
+
+
+def guarded(path: str, value: object, new: object, op: str = "replace") -> list[dict[str, object]]:
+    return [{"op": "test", "path": path, "value": value}, {"op": op, "path": path, "value": new}]
+
+
+ANY = "$VALUE"
+VERSION = {"op": "test", "path": "/metadata/resourceVersion", "value": "7"}
+
+
+@pytest.mark.parametrize(
+    ("problem", "patch"),
+    [
+        (Problem(("spec", "groups", 1, "tenant"), "0", "no", "str"), guarded("/spec/groups/1/tenant", 0, ANY)),
+        (Problem(("spec", "ports", 1), "null", "no", "int"), guarded("/spec/ports/1", None, ANY)),
+        (Problem(("spec", "limits", "example.test/gpu"), '"two"', "no", "q"), guarded("/spec/limits/example.test~1gpu", "two", ANY)),
+        (Problem(("spec", "a~b"), "false", "no"), guarded("/spec/a~0b", False, ANY)),
+        (Problem(("spec", "groups"), '{"name":"g0"}', "no", "array"), guarded("/spec/groups", {"name": "g0"}, ANY)),
+        (Problem(("spec", "x/y"), "9007199254740993", "no"), guarded("/spec/x~1y", 9007199254740993, ANY)),
+        (Problem(("spec", "x/y"), "", "missing"), [{"op": "add", "path": "/spec/x~1y", "value": ANY}]),
+        (Problem(("spec", "x", 1, "y"), "", "missing"), [VERSION, {"op": "add", "path": "/spec/x/1/y", "value": ANY}]),
+        (Problem(("spec", "x", 1), "", "?"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), '"' + "y" * 500 + '"', "long"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), "1" * 50, "big"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), "1e400", "big"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), '{"a":[null]}', "no"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), "NaN", "odd"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), '"\U0001f600"', "emoji"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+        (Problem(("spec", "x", 1), '"\ud800"', "odd"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
+    ],
+)  # fmt: skip
+def test_json_patch_where_a_merge_patch_would_do_harm(problem, patch):
+    """When a merge patch would replace too much, it should be a JSON patch that tests the old value first."""
+    (command,) = entry(problem).fix_commands()
+    assert "--type=json" in shlex.split(command)
+    assert payload(command) == patch
+
+
+NO_TEXT = [
+    "int",
+    "int | null",
+    "int >= 0",
+    "float <= 1.5",
+    "int that's a multiple of 2",
+    "array of length >= 1",
+    "int | float",
+    "bool",
+    "object",
+    "integer",
+    "boolean",
+    "number",
+    "array",
+    "an object",
+    "a list or an object",
+    "a number up to 10",
+    "a number from -1",
+    "a multiple of 0.5",
+    "at most 5 items",
+    "at least 1 members",
+]
+
+
+@pytest.mark.parametrize("value", [3, True, {"a": 1}, [1], 1.5, None], ids=repr)
+@pytest.mark.parametrize("expected", NO_TEXT)
+@pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
+def test_a_value_that_is_no_text(path: FieldPath, expected: str, value: object):
+    """When no text may stand in a field, a number, object or list that is filled in should not become a text."""
+    (command,) = entry(Problem(path, '"3"', "no", expected)).fix_commands()
+    patch = json.loads(patches.fill(shlex.split(command)[-1], json.dumps(value)))
+    assert (patch["spec"]["replicas"] if isinstance(patch, dict) else patch[-1]["value"]) == value
+
+
+@pytest.mark.parametrize(
+    ("expected", "either"),
+    [("str", False), ("string", False), (DURATION, False), (QUANTITY, False), ('one of "A", "B"', False),
+     ("at most 5 characters", False), ("str | null", True), ("int | str", True), (INT_OR_STRING, True), ("", True),
+     ("object name", True), ("int, or so", True), ('int","x":"y', True), ("an int>", True), ("number: 1", True)],
+)  # fmt: skip
+@pytest.mark.parametrize("path", [("spec", "size"), ("spec", "list", 0)], ids=["merge", "json"])
+def test_a_value_that_may_be_text(path: FieldPath, expected: str, either: bool):
+    """When text may stand in a field, the command should put it into quotes, unless a number may be right as well."""
+    (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
+    patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
+    assert (patch["spec"]["size"] if isinstance(patch, dict) else patch[-1]["value"]) == "a"
+    assert (r"VALUE=5 or VALUE=" in command) is either
+
+
+def test_a_name_beyond_what_kubectl_reads_in_yaml_goes_into_a_merge_patch():
+    """When kubectl could not read a name in a JSON patch, it should be a merge patch."""
+    (command,) = entry(
+        Problem(("spec", "limits", "\U0001f600"), "1", "odd"), Problem(("spec", "a/b"), "1", "odd")
+    ).fix_commands()
+    assert "--type=merge" in command
+    assert payload(command) == {"spec": {"limits": {"\U0001f600": "$VALUE1"}, "a/b": "$VALUE2"}}
+
+
+def test_exact_digits_reach_the_guard():
+    """When the old value is a number, the patch should test for it digit by digit."""
+    (command,) = entry(Problem(("spec", "l", 0), "1.000000009e+09", "no")).fix_commands()
+    assert '"value":1.000000009e+09}' in command
+
+
+def test_in_one_json_patch_all_tests_come_before_all_changes():
+    """When a JSON patch changes several fields, it should test all of them before the first change."""
+    (command,) = entry(DRAIN, Problem(("spec", "groups", 0), "0", "no")).fix_commands()
+    assert [(op["op"], op["path"]) for op in payload(command)] == [
+        ("test", "/spec/nodeDrainTimeout"),
+        ("test", "/spec/groups/0"),
+        ("replace", "/spec/nodeDrainTimeout"),
+        ("replace", "/spec/groups/0"),
+    ]
+
+
+def test_what_lies_inside_a_replaced_value_is_not_patched_as_well():
+    """When a value is replaced as a whole, there should be no patch for a field inside it."""
+    (command,) = entry(
+        Problem(("spec", "a", "b"), "1", "no"),
+        Problem(("spec", "a"), '"x"', "no"),
+        Problem(("spec", "a"), '"x"', "again"),
+    ).fix_commands()
+    assert payload(command) == {"spec": {"a": ANY}}
+
+
+@pytest.mark.parametrize(
+    ("problems", "key", "version", "says"),
+    [
+        ([Problem((), "", "ValueError")], "a/b", "7", "1 of 1 problems: the decoder does not tell"),
+        ([DRAIN], "a/b\nc", "7", "no API server takes this name"),
+        ([DRAIN], "a/--kubeconfig=x", "7", "no API server takes this name"),
+        ([DRAIN], "a/b/c", "7", "no API server takes this name"),
+        ([DRAIN], "a/\x00", "7", "no API server takes this name"),
+        ([DRAIN], "a/b%20", "7", "no API server takes this name"),
+        ([DRAIN], "a/é", "7", "no API server takes this name"),
+        ([Problem(("spec", "x", 1), "NaN", "odd")], "a/b", "", "no patch can carry"),
+        ([Problem(("spec", "\U0001f600", 1), "1", "odd")], "a/b", "7", "no patch can carry"),
+        ([Problem(("spec", "\U0001f600"), "{}", "odd")], "a/b", "7", "no patch can carry"),
+    ],
+)
+def test_no_command_and_it_says_why(problems, key, version, says):
+    """When no command can fix an object, there should be none, and a reason."""
+    bad = entry(*problems, key=key, version=version)
+    assert bad.fix_commands() == ()
+    assert says in fix_commands.gap(bad)
+
+
+def test_a_command_for_what_has_a_path_and_a_word_about_the_rest():
+    """When only some problems have a path, the command should fix those, and a remark count the others."""
+    bad = entry(DRAIN, Problem((), "", "ValueError"))
+    assert len(bad.fix_commands()) == 1
+    assert "1 of 2 problems" in fix_commands.gap(bad)
+    assert fix_commands.gap(entry(DRAIN)) == ""
+
+
+def test_a_sensitive_object_is_guarded_by_its_version():
+    """When the object is sensitive, the patch should test its version and not its values."""
+    bad = entry(Problem(("data", "a.b"), '"planted"', "no", DURATION), resource=Resource.parse("secrets.v1"))
+    assert payload(bad.fix_commands()[0]) == [
+        VERSION,
+        {"op": "add", "path": "/data/a.b", "value": "$VALUE"},
+    ]
+
+
+@frozen
+class Shell:
+    """A real shell in which `kubectl` writes down its arguments."""
+
+    program: str
+    folder: Path
+
+    def paste(self, text: str) -> tuple[list[str] | None, str]:
+        """What kubectl was called with, None if it was not called, and what the shell printed."""
+        out = self.folder / "argv"
+        out.unlink(missing_ok=True)
+        environment = {"PATH": f"{self.folder}:/usr/bin:/bin", "OUT": str(out)}
+        done = subprocess.run(
+            [self.program, "-c", text], env=environment, capture_output=True, check=False, cwd=self.folder, timeout=60
+        )
+        called = out.read_bytes().decode().split("\0")[:-1] if out.exists() else None
+        assert {path.name for path in self.folder.iterdir()} <= {"argv", "kubectl"}
+        assert (done.returncode == 0) is (called is not None)
+        return called, (done.stdout + done.stderr).decode()
+
+
+@pytest.fixture(scope="module", params=["sh", "bash"])
+def shell(request, tmp_path_factory):
+    program = shutil.which(request.param) or pytest.skip(f"no {request.param} here")
+    folder = tmp_path_factory.mktemp("bin")
+    stub = folder / "kubectl"
+    stub.write_text('#!/bin/sh\nprintf "%s\\0" "$@" > "$OUT"\n')
+    stub.chmod(0o755)
+    return Shell(program, folder)
+
+
+NASTY = [
+    "$(touch pwned)",
+    "`touch pwned`",
+    "'",
+    '"\'"',
+    "a\nb",
+    "\x00",
+    "\ud800",
+    "\U0001f600",
+    "!!",
+    "\\",
+    "; touch pwned",
+    "}; touch pwned; ${X:?",
+    '}"; touch pwned; "',
+    "${HOME}",
+    "${VALUE:?x}",
+    "\x7f",
+    "\u2028",
+    "é",
+]
+nasty = st.sampled_from(NASTY) | st.text(st.characters(codec=None, exclude_categories=()), max_size=6)
+
+
+def asked_for(command: str) -> list[str]:
+    """The names of the values that a reader has to fill in, from the pieces that a shell expands: those in double quotes."""
+    return re.findall(r"""'"\$\{(VALUE[0-9]*):\?[^'"}]""", command)
+
+
+def new_values(arguments: list[str]) -> list[object]:
+    """What the patch changes to what."""
+    patch = json.loads(arguments[-1])
+    if isinstance(patch, list):
+        return [change["value"] for change in patch if change["op"] != "test"]
+
+    def leaves(tree: object) -> Iterator[object]:
+        for value in tree.values() if isinstance(tree, dict) else ():
+            yield from leaves(value) if isinstance(value, dict) else [value]
+
+    return list(leaves(patch))
+
+
+def assert_asks_first(shell: Shell, command: str) -> None:
+    """Pasted as it is, a command changes nothing and says what is missing; with values, it patches just those in."""
+    assert command.isascii()
+    assert command.isprintable()
+    called, printed = shell.paste(command)
+    assert called is None
+    names = asked_for(command)
+    assert names
+    assert f"{names[0]}: " in printed
+    called, printed = shell.paste("".join(f"{name}='{number}0'; " for number, name in enumerate(names, 1)) + command)
+    assert printed == ""
+    assert called is not None
+    assert called[:4] == ["patch", "nodepools.v1beta1.hypershift.openshift.io", "pool-a", "-n"]
+    assert sorted(int(value) for value in new_values(called)) == [10 * n for n in range(1, len(names) + 1)]
+
+
+@pytest.mark.parametrize("text", NASTY, ids=ascii)
+def test_each_nasty_text_in_a_real_shell(shell: Shell, text: str):
+    """When names, values and what is expected are made to break out of quotes, they should stay text."""
+    for path in (("spec", text), ("spec", "l", 0), ("spec", "plain")):
+        for command in entry(Problem(path, json.dumps(text), "no", text)).fix_commands():
+            assert_asks_first(shell, command)
+
+
+@settings(max_examples=40, deadline=None)
+@given(
+    st.lists(
+        st.tuples(st.lists(nasty | st.integers(0, 9), min_size=1, max_size=3), nasty, nasty | st.sampled_from(NO_TEXT)),
+        min_size=1,
+        max_size=3,
+    )
+)
+def test_no_command_runs_before_it_is_filled_in(shell: Shell, problems: list[tuple[list[str | int], str, str]]):
+    """When any problems are pasted, the shell should say which value is missing and change nothing; filled in, patch them."""
+    made = [Problem(("spec", *path), json.dumps(value), "no", expected) for path, value, expected in problems]
+    for command in entry(*made).fix_commands():
+        assert_asks_first(shell, command)
+
+
+def test_two_commands_do_not_share_a_value(shell: Shell):
+    """When the spec and the status are bad, a value that is set for the first command should not do for the second."""
+    bad = entry(DRAIN, Problem(("status", "lastSeen"), "0", "no string", "time"))
+    first, second = ("VALUE1=10m; " + command for command in bad.fix_commands())
+    assert shell.paste(first)[0] is not None
+    called, printed = shell.paste(second)
+    assert called is None
+    assert "VALUE2: time" in printed
+
+
+@given(st.lists(st.text(max_size=5) | st.integers(0, 99), max_size=5))
+def test_pointers_lead_back_to_the_path(path: list[str | int]):
+    """When any path is written as a JSON pointer, reading that should give the path again."""
+    parts = fix_commands.pointer(path).split("/")[1:]
+    assert [part.replace("~1", "/").replace("~0", "~") for part in parts] == [str(part) for part in path]
+
+
+def at(tree: object, path: FieldPath) -> object:
+    for part in path:
+        tree = tree[part]
+    return tree
