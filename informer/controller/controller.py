@@ -1,4 +1,7 @@
-"""Runs a reconcile function for each object of an informer that changed, and for what belongs to it."""
+"""Runs a reconcile function for each object of an informer that changed, and for what belongs to it.
+
+`triggers` fills the queue, this module empties it, and `reporting` says how each run went.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,14 @@ from itertools import chain
 from typing import Any, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
-from informer.cache.handlers import Registration, is_asynchronous
+from informer.cache.handlers import is_asynchronous
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
-from informer.controller.failures import TerminalError, is_expected, is_gone, is_namespace_terminating, is_race
+from informer.controller.failures import TerminalError, is_gone
 from informer.controller.gate import Gate, HeldKeys
-from informer.controller.leaderelection.elector import NotLeaderError
-from informer.controller.run import Run, RunTimeoutError, is_terminating
+from informer.controller.reporting import Reporter
+from informer.controller.run import Run
+from informer.controller.triggers import BACKGROUND, Triggers, require_all_objects
 from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.history import History, RateLimit
@@ -25,18 +29,15 @@ from informer.controller.writes.owner_references import set_deferred_owners
 from informer.controller.writes.run_writer import RunWriter
 from informer.controller.writes.writer import Writer
 from informer.core._aio import TimeSlice
-from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     ApiError,
-    ErrorLog,
     InformerError,
     NotFollowedError,
     NotFoundError,
     NotSyncedError,
     QuarantinedError,
-    error_for_log,
 )
-from informer.core.objects import KubeObject, make_key
+from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.informers.shared_informer import SharedInformer
 
@@ -46,9 +47,6 @@ T = TypeVar("T")
 
 Reconcile: TypeAlias = Callable[[KubeObject, Context], Awaitable[Requeue | None]]
 Finalize: TypeAlias = Callable[[KubeObject | QuarantinedObject, Context], Awaitable[Requeue | None]]
-
-_BACKGROUND = -100
-"""The priority of keys that have not just changed: the initial list, and resyncs."""
 
 
 class Controller:
@@ -83,20 +81,21 @@ class Controller:
         self._metrics = metrics
         self._finalizer = ""
         self._finalize: Finalize | None = None
-        self._on_deleted: Callable[[KubeObject], object] | None = None
-        self._handlers: list[Registration] = []
         self._queue: WorkQueue[str] | None = None
         self._closing = False
         self._runs: dict[str, Run] = {}
         self._histories: dict[str, History] = {}
         self._rate_limit = RateLimit()
-        self._deleted: dict[str, list[KubeObject]] = {}  # of which `on_deleted` has not heard
-        self.listens_to: list[SharedInformer[Any]] = []
         self._held = HeldKeys()
         self._unselected = Unselected(name, informer, self.add)
-        self._listen(informer, lambda obj: [obj.key], changed, reads_withheld=True)
+        self._reporter = Reporter(name, informer.resource.sensitive, metrics)
+        self._triggers = Triggers(
+            name, informer, self.add, self._find, self._runs, self._held, self._unselected, lambda: self.started
+        )
+        self.listens_to = self._triggers.listens_to
+        self._triggers.listen(informer, lambda obj: [obj.key], changed, reads_withheld=True)
 
-    # ------------------------------------------------------------------ what causes a run
+    # ------------------------------------------------------------------ for the author
 
     def owns(self, *children: SharedInformer[KubeObject]) -> Self:
         """Run for the owner when an object that it owns changes or is deleted, by the owner references of that object.
@@ -105,8 +104,8 @@ class Controller:
             ValueError: Such an informer has a shard.
         """
         for child in children:
-            _require_all_objects(child)
-            self._listen(child, self._owners, None, reads_withheld=True)
+            require_all_objects(child)
+            self._triggers.listen(child, self._triggers.owners, None, reads_withheld=True)
         return self
 
     def watches(
@@ -127,8 +126,8 @@ class Controller:
         Raises:
             ValueError: The informer has a shard.
         """
-        _require_all_objects(informer)
-        self._listen(informer, keys, changed)
+        require_all_objects(informer)
+        self._triggers.listen(informer, keys, changed)
         return self
 
     def finalizer(self, name: str, finalize: Finalize, /, *, unselected: bool = False) -> Self:
@@ -167,7 +166,7 @@ class Controller:
             raise TypeError(
                 "on_deleted takes a plain function, to forget things; what takes time belongs in a finalizer"
             )
-        self._on_deleted = function
+        self._triggers.on_deleted = function
         return self
 
     def add(self, key: str, /, *, priority: int = 0) -> None:
@@ -185,72 +184,6 @@ class Controller:
             raise ValueError(f"{key!r} is no key of {self.informer.resource}; it is written {wanted!r}, as obj.key")
         if self._queue is not None:
             self._queue.add(key, priority=priority)
-
-    def _listen(
-        self,
-        informer: SharedInformer[T],
-        keys: Callable[[Any], Iterable[str]],
-        changed: Callable[[T], object] | None,
-        *,
-        reads_withheld: bool = False,
-    ) -> None:
-        errors = ErrorLog(_log, informer.resource.sensitive)
-
-        def log(error: Exception, what: str, obj: object) -> None:
-            shown = f"{informer.resource} {getattr(obj, 'key', type(obj).__name__)}"
-            errors.error(error, f"controller %s: {what}", self.name, shown, extra={"controller": self.name})
-
-        def is_unchanged(old: T, new: T) -> bool:
-            if changed is None or is_terminating(old) != is_terminating(new):
-                return False
-            try:
-                return bool(changed(old) == changed(new))
-            except Exception as error:  # noqa: BLE001 - the author's function
-                log(error, "the function `changed` failed for %s, which counts as a change", new)
-                return False
-
-        def handle(change: Change[T]) -> None:
-            if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
-                return
-            states = _states(change, withheld=reads_withheld)
-            if informer is self.informer and isinstance(change, Removed) and self.started:
-                self._unselected.on_removed(change)
-                if self._on_deleted:
-                    self._deleted.setdefault(states[-1].key, []).append(states[-1])
-            for obj in states:
-                try:
-                    for key in keys(obj):
-                        self._changed(key, change, states[-1])
-                except Exception as error:  # noqa: BLE001 - the author's function; the others go on
-                    # Caches sync in any order, and the function may read another one. `run` begins with every object.
-                    if isinstance(error, NotSyncedError):
-                        self._held.missed_change |= self.started
-                    else:
-                        log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
-
-        self.listens_to.append(informer)
-        self._handlers.append(informer.add_handler(on_change=handle, name=f"controller {self.name}"))
-
-    def _owners(self, obj: KubeObject | QuarantinedObject) -> list[str]:
-        """The owners among this controller's objects, whatever version or kind the references name."""
-        namespace = obj.namespace if self.informer.resource.namespaced else ""
-        keys = []
-        for owner in obj.metadata.owner_references:
-            found = self._find(make_key(namespace, owner.name))
-            if found is not None and found.uid == owner.uid:
-                keys.append(found.key)
-        return keys
-
-    def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
-        """Something that matters for a key has changed."""
-        run = self._runs.get(key)
-        if run is None:
-            initial = isinstance(change, Added) and change.initial
-            resync = isinstance(change, Updated) and change.resync
-            self.add(key, priority=_BACKGROUND if initial or resync else 0)
-        else:
-            version = "" if isinstance(change, Removed) else getattr(obj, "resource_version", "")
-            run.changes.add((getattr(obj, "uid", ""), version))
 
     # ------------------------------------------------------------------ running
 
@@ -291,7 +224,7 @@ class Controller:
     ) -> Coroutine[Any, Any, None] | None:
         """Return the work for a key, or give the key back if there is none now."""
         obj = self._find(item.key)
-        self._forget_deleted(item.key)
+        self._triggers.forget_deleted(item.key)
         if obj is None and item.key not in self._unselected.suspects:
             self._histories.pop(item.key, None)
             queue.done(item, None)
@@ -335,18 +268,9 @@ class Controller:
     async def _add_all(self, queue: WorkQueue[str]) -> None:
         states, time_slice = [scope.cache.state for scope in self.informer.scopes.values()], TimeSlice()
         for key in chain(*[[*state.items, *state.quarantined] for state in states]):
-            queue.add(key, priority=_BACKGROUND)
+            queue.add(key, priority=BACKGROUND)
             if time_slice.expired():
                 await time_slice.yield_to_loop()
-
-    def _forget_deleted(self, key: str) -> None:
-        for obj in self._deleted.pop(key, ()):
-            assert self._on_deleted is not None
-            try:
-                self._on_deleted(obj)
-            except Exception as error:  # noqa: BLE001 - the author's function
-                shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
-                _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
 
     def shut_down(self) -> None:
         """Begin no more runs, and wait for no cache; `run` returns once those under way have ended."""
@@ -380,7 +304,7 @@ class Controller:
             await run.end()
             free.release()
             seconds = run.seconds
-            await run.wait_for_caches(writer.informers(), self._handlers)
+            await run.wait_for_caches(writer.informers(), self._triggers.handlers)
         except asyncio.CancelledError:  # the lease is lost, or the process ends
             if run.active or context.writing:
                 writer.leadership.keep_lease()  # a thread of it may go on, and a write that is cut off may still arrive
@@ -420,8 +344,7 @@ class Controller:
         outcome = run.outcome()
         history = writes.history
         if quarrel := history.end_run(writes.object, outcome, self._backoff):
-            text = "controller %s: %s keeps repeating a write, and now waits up to a minute between runs: %s"
-            _log.warning(text, self.name, item.key, quarrel, extra={"controller": self.name, "key": item.key})
+            self._reporter.slowed_down(item.key, quarrel)
         if not history.is_empty:
             self._histories[item.key] = history
         deleted = (run.context.read[0], "") in run.changes
@@ -429,46 +352,9 @@ class Controller:
         if deleted or run.is_outdated(failed=isinstance(outcome, Exception)):
             queue.add(item.key)
         delay = queue.done(item, None if isinstance(outcome, TerminalError) else outcome)
-        self._metrics.finished(_result_name(outcome), seconds)
         if run.context.writes:
             self._metrics.unseen(run.seconds - seconds)
-        if isinstance(outcome, Exception):
-            self._log_failure(item, outcome, writes, delay, deleted=deleted)
-        elif item.failures:
-            text = "controller %s: %s succeeded after %d failure%s"
-            _log.info(text, self.name, item.key, item.failures, "s" * (item.failures > 1))
-
-    def _log_failure(
-        self, item: WorkItem[str], error: Exception, writes: RunWriter, delay: float | None, *, deleted: bool
-    ) -> None:
-        if isinstance(error, NotLeaderError):
-            return  # the manager raises it, once for all
-        sensitive, first = self.informer.resource.sensitive, item.failures == 0
-        first_race = is_race(error) and writes.history.races == 1
-        expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
-        explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
-        level = logging.INFO if expected else logging.ERROR
-        if writes.finalizing and is_namespace_terminating(error):
-            level = logging.WARNING  # the namespace waits for a clean-up that cannot succeed
-        text = f"{type(error).__name__}: {error}"
-        if deleted:
-            follows = "it was deleted meanwhile"
-        elif isinstance(error, TerminalError):
-            follows = "it is not tried again before something changes"
-        else:
-            rest = writes.history.rest_seconds(writes.object)
-            attempt = "with the next start" if delay is None else f"in {max(delay, rest):.1f} s"
-            follows = f"failure {item.failures + 1} in a row; next attempt {attempt}"
-        _log.log(
-            level,
-            "controller %s: %s failed: %s (%s)",
-            self.name,
-            item.key,
-            type(error).__name__ if sensitive and not isinstance(error, InformerError) else text,
-            follows,
-            exc_info=error_for_log(error, sensitive=sensitive) if first and not explained else None,
-            extra={"controller": self.name, "key": item.key, "failures": item.failures + 1},
-        )
+        self._reporter.finished(item, outcome, writes, seconds=seconds, delay=delay, deleted=deleted)
 
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:
         try:
@@ -520,26 +406,6 @@ class Controller:
         return sum(run.ignores_cancellation for run in self._runs.values()) >= self.workers
 
 
-def _require_all_objects(informer: SharedInformer[Any]) -> None:
-    """Refuse a shard where it would lose changes: another replica would hear of them, which does not have the object they matter for."""
-    if informer.shard is not None:
-        raise ValueError(
-            f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"
-            " ask the factory for it without `shard`"
-        )
-
-
-def _states(change: Change[Any], *, withheld: bool) -> list[Any]:
-    """The states before and after a change, as far as it has them."""
-    match change:
-        case Updated(old, new, _):
-            return [old, new]
-        case Quarantined(old, entry):
-            return [entry] if withheld else [old] if old is not None else []
-        case Added(obj, _) | Removed(obj, _):
-            return [obj]
-
-
 async def _result(call: Awaitable[Requeue | None], function: Callable[..., object]) -> Requeue | None:
     """Return what a function of the author returned, if it is of the right type."""
     name = getattr(function, "__qualname__", type(function).__name__)
@@ -551,17 +417,3 @@ async def _result(call: Awaitable[Requeue | None], function: Callable[..., objec
     if result is None or isinstance(result, Requeue):
         return result
     raise TypeError(f"{name} returned {type(result).__name__}; a Requeue or None is needed")
-
-
-def _result_name(outcome: Requeue | Exception | None) -> str:
-    match outcome:
-        case RunTimeoutError():
-            return "timeout"
-        case TerminalError():
-            return "terminal"
-        case Exception():
-            return "error"
-        case None | Requeue.DONE:
-            return "success"
-        case _:
-            return "requeue"

@@ -1,0 +1,105 @@
+"""Reports how each run went, in the log and in the metrics."""
+
+from __future__ import annotations
+
+import logging
+
+from attrs import frozen
+
+from eviction.requeue import Requeue
+from informer.controller._metrics import ControllerMetrics
+from informer.controller.failures import TerminalError, is_expected, is_namespace_terminating, is_race
+from informer.controller.leaderelection.elector import NotLeaderError
+from informer.controller.run import RunTimeoutError
+from informer.controller.workqueue import WorkItem
+from informer.controller.writes.run_writer import RunWriter
+from informer.core.errors import (
+    ApiError,
+    InformerError,
+    error_for_log,
+)
+
+_log = logging.getLogger("informer.controller")
+
+
+@frozen
+class Reporter:
+    """The reports of one controller.
+
+    Attributes:
+        name: The controller's name.
+        sensitive: Its objects hold secrets, which the message of a foreign exception may quote.
+    """
+
+    name: str
+    sensitive: bool
+    metrics: ControllerMetrics
+
+    def finished(
+        self,
+        item: WorkItem[str],
+        outcome: Requeue | Exception | None,
+        writes: RunWriter,
+        *,
+        seconds: float,
+        delay: float | None,
+        deleted: bool,
+    ) -> None:
+        """Report a run that took `seconds`, whose key comes again after `delay`, and whose object may be `deleted` by now."""
+        self.metrics.finished(_result_name(outcome), seconds)
+        if isinstance(outcome, Exception):
+            self._log_failure(item, outcome, writes, delay, deleted=deleted)
+        elif item.failures:
+            text = "controller %s: %s succeeded after %d failure%s"
+            _log.info(text, self.name, item.key, item.failures, "s" * (item.failures > 1))
+
+    def slowed_down(self, key: str, cause: str) -> None:
+        """Report a key whose runs repeat a write."""
+        text = "controller %s: %s keeps repeating a write, and now waits up to a minute between runs: %s"
+        _log.warning(text, self.name, key, cause, extra={"controller": self.name, "key": key})
+
+    def _log_failure(
+        self, item: WorkItem[str], error: Exception, writes: RunWriter, delay: float | None, *, deleted: bool
+    ) -> None:
+        if isinstance(error, NotLeaderError):
+            return  # the manager raises it, once for all
+        sensitive, first = self.sensitive, item.failures == 0
+        first_race = is_race(error) and writes.history.races == 1
+        expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
+        explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
+        level = logging.INFO if expected else logging.ERROR
+        if writes.finalizing and is_namespace_terminating(error):
+            level = logging.WARNING  # the namespace waits for a clean-up that cannot succeed
+        text = f"{type(error).__name__}: {error}"
+        if deleted:
+            follows = "it was deleted meanwhile"
+        elif isinstance(error, TerminalError):
+            follows = "it is not tried again before something changes"
+        else:
+            rest = writes.history.rest_seconds(writes.object)
+            attempt = "with the next start" if delay is None else f"in {max(delay, rest):.1f} s"
+            follows = f"failure {item.failures + 1} in a row; next attempt {attempt}"
+        _log.log(
+            level,
+            "controller %s: %s failed: %s (%s)",
+            self.name,
+            item.key,
+            type(error).__name__ if sensitive and not isinstance(error, InformerError) else text,
+            follows,
+            exc_info=error_for_log(error, sensitive=sensitive) if first and not explained else None,
+            extra={"controller": self.name, "key": item.key, "failures": item.failures + 1},
+        )
+
+
+def _result_name(outcome: Requeue | Exception | None) -> str:
+    match outcome:
+        case RunTimeoutError():
+            return "timeout"
+        case TerminalError():
+            return "terminal"
+        case Exception():
+            return "error"
+        case None | Requeue.DONE:
+            return "success"
+        case _:
+            return "requeue"

@@ -1,0 +1,157 @@
+"""Turns the changes of informers into the keys that a controller must run for."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeVar
+
+from attrs import define, field
+
+from informer.cache.handlers import Registration
+from informer.controller.gate import HeldKeys
+from informer.controller.run import Run, is_terminating
+from informer.controller.unselected import Unselected
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.core.errors import (
+    ErrorLog,
+    NotSyncedError,
+    error_for_log,
+)
+from informer.core.objects import KubeObject, make_key
+from informer.core.quarantined import QuarantinedObject
+from informer.informers.shared_informer import SharedInformer
+
+_log = logging.getLogger("informer.controller")
+
+
+T = TypeVar("T")
+
+BACKGROUND = -100
+"""The priority of keys that have not just changed: the initial list, and resyncs."""
+
+
+@define(eq=False)
+class Triggers:
+    """The handlers of one controller.
+
+    Attributes:
+        name: The controller's name.
+        informer: The controller's own objects.
+        add: Puts a key into the queue.
+        find: Returns the cached object of a key.
+        runs: The runs under way. A run collects the changes of its key, and decides at its end if another one is due.
+        is_started: Tells if the controller is running.
+        on_deleted: The author's function of that name.
+        listens_to: An informer for each handler.
+    """
+
+    name: str
+    informer: SharedInformer[KubeObject]
+    add: Callable[..., None]
+    find: Callable[[str], KubeObject | QuarantinedObject | None]
+    runs: Mapping[str, Run]
+    held: HeldKeys
+    unselected: Unselected
+    is_started: Callable[[], bool]
+    on_deleted: Callable[[KubeObject], object] | None = field(default=None, init=False)
+    listens_to: list[SharedInformer[Any]] = field(factory=list, init=False)
+    handlers: list[Registration] = field(factory=list, init=False)
+    _deleted: dict[str, list[KubeObject]] = field(factory=dict, init=False)  # of which `on_deleted` has not heard
+
+    def listen(
+        self,
+        informer: SharedInformer[T],
+        keys: Callable[[Any], Iterable[str]],
+        changed: Callable[[T], object] | None,
+        *,
+        reads_withheld: bool = False,
+    ) -> None:
+        """Add a handler that causes a run for the `keys` of each object that changes."""
+        errors = ErrorLog(_log, informer.resource.sensitive)
+
+        def log(error: Exception, what: str, obj: object) -> None:
+            shown = f"{informer.resource} {getattr(obj, 'key', type(obj).__name__)}"
+            errors.error(error, f"controller %s: {what}", self.name, shown, extra={"controller": self.name})
+
+        def is_unchanged(old: T, new: T) -> bool:
+            if changed is None or is_terminating(old) != is_terminating(new):
+                return False
+            try:
+                return bool(changed(old) == changed(new))
+            except Exception as error:  # noqa: BLE001 - the author's function
+                log(error, "the function `changed` failed for %s, which counts as a change", new)
+                return False
+
+        def handle(change: Change[T]) -> None:
+            if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
+                return
+            states = _states(change, withheld=reads_withheld)
+            if informer is self.informer and isinstance(change, Removed) and self.is_started():
+                self.unselected.on_removed(change)
+                if self.on_deleted:
+                    self._deleted.setdefault(states[-1].key, []).append(states[-1])
+            for obj in states:
+                try:
+                    for key in keys(obj):
+                        self._changed(key, change, states[-1])
+                except Exception as error:  # noqa: BLE001 - the author's function; the others go on
+                    # Caches sync in any order, and the function may read another one. `run` begins with every object.
+                    if isinstance(error, NotSyncedError):
+                        self.held.missed_change |= self.is_started()
+                    else:
+                        log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
+
+        self.listens_to.append(informer)
+        self.handlers.append(informer.add_handler(on_change=handle, name=f"controller {self.name}"))
+
+    def owners(self, obj: KubeObject | QuarantinedObject) -> list[str]:
+        """Return the owners among this controller's objects, whatever version or kind the references name."""
+        namespace = obj.namespace if self.informer.resource.namespaced else ""
+        keys = []
+        for owner in obj.metadata.owner_references:
+            found = self.find(make_key(namespace, owner.name))
+            if found is not None and found.uid == owner.uid:
+                keys.append(found.key)
+        return keys
+
+    def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
+        """Something that matters for a key has changed."""
+        run = self.runs.get(key)
+        if run is None:
+            initial = isinstance(change, Added) and change.initial
+            resync = isinstance(change, Updated) and change.resync
+            self.add(key, priority=BACKGROUND if initial or resync else 0)
+        else:
+            version = "" if isinstance(change, Removed) else getattr(obj, "resource_version", "")
+            run.changes.add((getattr(obj, "uid", ""), version))
+
+    def forget_deleted(self, key: str) -> None:
+        """Call `on_deleted` for the objects that had this key."""
+        for obj in self._deleted.pop(key, ()):
+            assert self.on_deleted is not None
+            try:
+                self.on_deleted(obj)
+            except Exception as error:  # noqa: BLE001 - the author's function
+                shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
+                _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
+
+
+def require_all_objects(informer: SharedInformer[Any]) -> None:
+    """Refuse a shard where it would lose changes: another replica would hear of them, which does not have the object they matter for."""
+    if informer.shard is not None:
+        raise ValueError(
+            f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"
+            " ask the factory for it without `shard`"
+        )
+
+
+def _states(change: Change[Any], *, withheld: bool) -> list[Any]:
+    """The states before and after a change, as far as it has them."""
+    match change:
+        case Updated(old, new, _):
+            return [old, new]
+        case Quarantined(old, entry):
+            return [entry] if withheld else [old] if old is not None else []
+        case Added(obj, _) | Removed(obj, _):
+            return [obj]
