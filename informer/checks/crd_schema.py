@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMappin
 from datetime import date
 from functools import partial
 from importlib import import_module
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, get_args
 
 from attrs import define, field
 
 from informer.checks import openapi_formats, patterns
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import JsonType, Problem
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -112,7 +112,9 @@ class SchemaCheck:
         if schema is None:
             known = ", ".join(self._schemas)
             reason = f"the CRD {self._name} has no such version"
-            yield Problem(("apiVersion",), json.dumps(value["apiVersion"]), reason, f"one of {known}")
+            yield Problem(
+                ("apiVersion",), json.dumps(value["apiVersion"]), reason, f"one of {known}", expected_types=("string",)
+            )
             return
         for name in ("apiVersion", "kind", "metadata"):  # the server has rules of its own for these
             value.pop(name, None)
@@ -121,10 +123,10 @@ class SchemaCheck:
         for error in sorted(
             validator.iter_errors(value), key=lambda error: [str(part) for part in error.absolute_path]
         ):
-            yield _problem(error)
+            yield _problem(error, schema)
 
 
-def _problem(error: Any) -> Problem:
+def _problem(error: Any, root: Schema) -> Problem:
     word = str(error.validator)
     missing = error.instance is None and word in {"required", EMBEDDED}
     expected = _EXPECTED.get(word)
@@ -133,7 +135,26 @@ def _problem(error: Any) -> Problem:
         "" if missing else json.dumps(error.instance, separators=(",", ":")),
         _REASONS.get(word) or error.message,
         "" if expected is None else expected(error.validator_value),
+        expected_types=("string",)
+        if word == EMBEDDED and error.path[-1] != "metadata"
+        else types_of(schema_at(root, error.absolute_path)),
     )
+
+
+def schema_at(schema: Schema, path: Iterable[str | int]) -> Schema:
+    """The part of a structural schema that describes one place; empty where it says nothing."""
+    for part in path:
+        others = schema.get("items" if isinstance(part, int) else "additionalProperties")
+        found = schema.get("properties", {}).get(part, others)
+        schema = found if isinstance(found, Mapping) else {}
+    return schema
+
+
+def types_of(schema: Schema) -> tuple[JsonType, ...]:
+    """The JSON types that a part of a structural schema allows; none when it does not say."""
+    if schema.get(INT_OR_STRING):
+        return ("integer", "string")
+    return (schema["type"],) if schema.get("type") in get_args(JsonType) else ()
 
 
 def _require_shapes(schema: Schema, where: str) -> None:

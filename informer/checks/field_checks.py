@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Literal, Protocol
 
-from attrs import field, frozen
+from attrs import asdict, field, frozen
 
 from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import JsonType, Problem, json_types
 
 __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 
@@ -45,19 +45,28 @@ class FieldCheck:
             the same for the same bytes every time.
         expected: what would be accepted, for the report and the placeholder of a fix command; shown for sensitive objects, too.
         nullable: whether null is as good as absent.
+        expected_types: the JSON types that a right value can have; see `Problem`.
 
     Raises:
-        ValueError: the path cannot be read.
+        ValueError: the path cannot be read, or an expected type is none of JSON's.
     """
 
     path: str
     rule: Callable[[bytes], str | None]
     expected: str
     nullable: bool = True
+    expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     steps: Steps = field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
         object.__setattr__(self, "steps", parse_path(self.path))
+
+    def __getstate__(self) -> Mapping[str, object]:
+        return asdict(self, recurse=False)
+
+    def __setstate__(self, state: Mapping[str, object]) -> None:
+        for name, value in {"expected_types": (), **state}.items():  # a pickle of an earlier release has no types
+            object.__setattr__(self, name, value)
 
     def judge(self, raw: bytes) -> str | None:
         """Apply the rule, and `nullable` to null."""
@@ -73,9 +82,22 @@ class FieldCheck:
         """
         for found in fields.find(obj.raw, self.steps):
             if found.wanted:
-                yield Problem(found.path, _text(found.raw), f"not {found.wanted}", found.wanted)
+                yield Problem(
+                    found.path,
+                    _text(found.raw),
+                    f"not {found.wanted}",
+                    found.wanted,
+                    expected_types=("object", "array"),
+                )
             elif reason := self.judge(found.raw):
-                yield Problem(found.path, _text(found.raw), reason, self.expected, expected_is_constant=True)
+                yield Problem(
+                    found.path,
+                    _text(found.raw),
+                    reason,
+                    self.expected,
+                    expected_is_constant=True,
+                    expected_types=self.expected_types,
+                )
 
 
 def _text(raw: bytes) -> str:
@@ -199,17 +221,23 @@ def duration(path: str, *, nullable: bool = True) -> FieldCheck:
 
     Set `nullable=False` where the Go type is no pointer: there null is as bad as `""`.
     """
-    return FieldCheck(path, formats.duration_rule, "a duration such as 10m", nullable)
+    return FieldCheck(path, formats.duration_rule, "a duration such as 10m", nullable, expected_types=("string",))
 
 
 def quantity(path: str, *, nullable: bool = True) -> FieldCheck:
     """The field is a resource.Quantity: `500m`, `1.5Gi`, or a bare number."""
-    return FieldCheck(path, formats.quantity_rule, "a quantity such as 500m", nullable)
+    return FieldCheck(path, formats.quantity_rule, "a quantity such as 500m", nullable, expected_types=("string",))
 
 
 def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
     """The field is an intstr.IntOrString: a 32-bit integer or any string. `true` is neither."""
-    return FieldCheck(path, formats.int_or_string_rule, "an integer or a string such as 25%", nullable)
+    return FieldCheck(
+        path,
+        formats.int_or_string_rule,
+        "an integer or a string such as 25%",
+        nullable,
+        expected_types=("integer", "string"),
+    )
 
 
 def timestamp(path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", nullable: bool = True) -> FieldCheck:
@@ -220,10 +248,16 @@ def timestamp(path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", null
     """
     if go_type == "MicroTime":
         expected = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
-        return FieldCheck(path, formats.micro_time_rule, expected, nullable)
+        return FieldCheck(path, formats.micro_time_rule, expected, nullable, expected_types=("string",))
     if go_type != "Time":
         raise ValueError(f"go_type is {go_type!r}; it must be 'Time' or 'MicroTime'")
-    return FieldCheck(path, formats.time_rule, "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z", nullable)
+    return FieldCheck(
+        path,
+        formats.time_rule,
+        "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z",
+        nullable,
+        expected_types=("string",),
+    )
 
 
 def schema(crd: Mapping[str, Any]) -> SchemaCheck:

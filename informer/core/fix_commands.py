@@ -12,13 +12,13 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from informer.core.problems import Path, Problem
+from informer.core.problems import JsonType, Path, Problem
 from informer.core.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 # What can stand in a URL path and be pasted: the API server takes no other names.
 _ADDRESS = re.compile(r"(?!-)[!-$&-.0-~]+")
-# What a decoder, a schema or a check expects when it is not a text: `int | null`, `array of length >= 1`, `a number up to 9`.
+# For a program's own check that gives no `expected_types`: its words for what is no text, as in `int | null`, `a number up to 9`.
 _TYPE = r"(?:an? )?(?:array|bool|boolean|float|int|integer|list|null|number|object)"
 _NUMBER = r"-?[0-9][0-9.e+-]*"
 _NO_TEXT = re.compile(
@@ -143,14 +143,21 @@ def _is_plain(problem: Problem) -> bool:
 
 def _variable(problem: Problem, name: str) -> str:
     """The JSON text of a new value: a shell variable, in quotes where only text can be right."""
-    expected = problem.expected or "a valid value"
-    message = " ".join(_NOT_IN_QUOTES.sub("", expected)[:_MESSAGE].split()) or "a valid value"
-    if _NO_TEXT.fullmatch(expected):
+    message = " ".join(_NOT_IN_QUOTES.sub("", problem.expected)[:_MESSAGE].split()) or "a valid value"
+    types = problem.expected_types or _types_in(problem.expected)
+    if "string" not in types:
         return f"{_MARK}{name}:?{message}{_MARK}"
-    if not problem.expected or _PERHAPS_NO_TEXT.search(expected):
+    if len(types) > 1:
         # As JSON, since a number must stay one. What the shell prints of this is VALUE=\"text\", which can be typed like that.
         return rf"{_MARK}{name}:?{message}: {name}=5 or {name}=\\\"text\\\"{_MARK}"
     return f'"{_MARK}{name}:?{message}{_MARK}"'
+
+
+def _types_in(expected: str) -> tuple[JsonType, ...]:
+    """Guess from the words of a program's own check whether it wants a text, something else, or either."""
+    if _NO_TEXT.fullmatch(expected):
+        return ("number",)
+    return ("string", "number") if not expected or _PERHAPS_NO_TEXT.search(expected) else ("string",)
 
 
 def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, str]) -> str:

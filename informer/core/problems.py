@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
-from typing import TypeAlias
+from collections.abc import Iterable, Mapping
+from typing import Literal, TypeAlias, get_args
 
-from attrs import field, frozen
+from attrs import asdict, field, frozen
 
 Path: TypeAlias = tuple[str | int, ...]
+JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
@@ -37,6 +38,18 @@ def _path(parts: Iterable[str | int]) -> Path:
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
     return path
+
+
+def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
+    """The names of JSON types as a tuple, each once.
+
+    Raises:
+        ValueError: one of them is no such name.
+    """
+    types = tuple(dict.fromkeys(names))
+    if not all(name in get_args(JsonType) for name in types):
+        raise ValueError(f"expected_types is a tuple of some of {get_args(JsonType)}, not {excerpt(repr(names))}")
+    return types
 
 
 def readable(text: str) -> str:
@@ -71,9 +84,12 @@ class Problem:
         reason: why it is refused.
         expected: what would be accepted, as a few words: `a duration such as 10m`.
         expected_is_constant: `expected` is the same for every object, so a sensitive one may show it, too.
+        expected_types: the JSON types that a right value can have, such as `("integer",)`; empty when they are not known.
+            With `("string",)` the fix command puts the new value into quotes.
 
     Raises:
         TypeError: the path is one string, or has something else than strings and integers in it.
+        ValueError: an expected type is none of JSON's.
     """
 
     path: Path = field(converter=_path)
@@ -81,6 +97,14 @@ class Problem:
     reason: str = field(converter=_short_reason)
     expected: str = field(default="", converter=_short_reason)
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
+    expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
+
+    def __getstate__(self) -> Mapping[str, object]:
+        return asdict(self, recurse=False)
+
+    def __setstate__(self, state: Mapping[str, object]) -> None:
+        for name, value in {"expected_types": (), **state}.items():  # a pickle of an earlier release has no types
+            object.__setattr__(self, name, value)
 
     @property
     def path_text(self) -> str:

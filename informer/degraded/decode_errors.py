@@ -8,11 +8,11 @@ would do harm.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from informer.codec import fields
-from informer.core.problems import Path, Problem, excerpt
+from informer.core.problems import JsonType, Path, Problem, excerpt
 
 _MSGSPEC = re.compile(r"(?P<what>.*?)(?: - at `(?:key in )?(?P<path>\$.*)`)?", re.DOTALL)
 _MISSING = re.compile(r"Object missing required field `(.+)`")
@@ -28,6 +28,17 @@ _OPENINGS = {
     "str": b'"',
     "object": b"{",
     "array": b"[",
+}
+# The JSON type behind the name of a type in a message of msgspec, or at the start of an error's `type` in pydantic.
+_JSON_TYPES: Mapping[str, JsonType] = {
+    **dict.fromkeys(
+        ("str", "string", "bytes", "date", "datetime", "time", "duration", "decimal", "uuid", "url"), "string"
+    ),
+    **dict.fromkeys(("array", "list", "tuple", "set", "frozen"), "array"),
+    **dict.fromkeys(("object", "dict", "mapping", "model", "dataclass"), "object"),
+    "int": "integer",
+    "float": "number",
+    "bool": "boolean",
 }
 
 
@@ -86,7 +97,16 @@ def _msgspec(error: Exception, raw: bytes) -> Iterator[Problem]:
         yield Problem((*path, missing[1]), "", "required and missing")
     elif path and "unknown field" not in what:
         expected = expectation[1].replace("`", "") if expectation else ""
-        yield Problem(path, _text(fields.value_at(raw, path)), what, expected)
+        names = re.findall(r"\w+", expectation[1].split("`")[1]) if expectation and "`" in expectation[1] else []
+        yield _refused(path, fields.value_at(raw, path), what, expected, names)
+
+
+def _refused(path: Path, value: bytes | None, reason: str, expected: str = "", names: Sequence[str] = ()) -> Problem:
+    """The problem of a value. Where the decoder names no type, a validator has refused it, and a text is to stay one."""
+    types = tuple(_JSON_TYPES[name] for name in names if name in _JSON_TYPES)
+    if not types and (value or b"").startswith(b'"'):
+        types = ("string",)
+    return Problem(path, _text(value), reason, expected, expected_types=types)
 
 
 def _concrete(raw: bytes, where: str, got: str) -> Path | None:
@@ -142,7 +162,7 @@ def _pydantic_problem(detail: Any, raw: bytes) -> Problem:
     rest = len(path) < len(detail["loc"]) and (fields.value_at(raw, path) or b"{").startswith((b"{", b"["))
     if rest or not path:
         return Problem((), "", f"{'.'.join(str(part) for part in detail['loc'])}: {reason}")
-    return Problem(path, _text(fields.value_at(raw, path)), reason)
+    return _refused(path, fields.value_at(raw, path), reason, names=str(detail.get("type")).split("_")[:1])
 
 
 def _cattrs(error: BaseException, raw: bytes, path: Path) -> list[Problem]:

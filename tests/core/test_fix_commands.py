@@ -382,3 +382,11 @@ def at(tree: object, path: FieldPath) -> object:
     for part in path:
         tree = tree[part]
     return tree
+
+
+@pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
+@pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
+def test_the_expected_types_decide_about_quotes(expected: str, types, sent: object):
+    """When a problem has expected types, they should decide whether the value is quoted, whatever its words are."""
+    (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
+    assert json.loads(patches.fill(shlex.split(command)[-1], "3")) == {"spec": {"size": sent}}

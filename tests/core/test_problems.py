@@ -276,3 +276,19 @@ def test_where_the_first_release_had_it():
     """When a pickle or an import names the module that QuarantinedObject was released in, it should be found."""
     assert pickle.loads(b"cinformer.problems\nQuarantinedObject\n.") is QuarantinedObject
     assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
+
+
+def test_expected_types_survive_a_pickle_that_has_none():
+    """When a pickle of a problem has expected types they should be kept, and one from before they existed should have none."""
+    problem = Problem(("spec", "size"), "0", "no", expected_types=("integer",))
+    assert pickle.loads(pickle.dumps(problem)).expected_types == ("integer",)
+    old = Problem.__new__(Problem)
+    old.__setstate__({name: value for name, value in problem.__getstate__().items() if name != "expected_types"})
+    assert (old, old.expected_types) == (problem, ())
+
+
+@pytest.mark.parametrize("types", ["string", ("int",), (str,)])
+def test_expected_types_are_those_of_json(types):
+    """When the expected types are no tuple of JSON's names, the error should list those."""
+    with pytest.raises(ValueError, match="'string', 'integer'"):
+        Problem(("spec",), "0", "no", expected_types=types)
