@@ -127,9 +127,9 @@ async def test_decryption(server: OwnServer, capsys: pytest.CaptureFixture[str])
         for name in "ad":
             await cluster.create(SECRETS, {"metadata": {"name": name, "namespace": "default"}})
         for key in lost:
-            server._etcd("put", {"key": key, "value": coded(b"k8s:enc:aesgcm:v1:lost:" + b"x" * 60)})
+            server.api.etcd("put", {"key": key, "value": coded(b"k8s:enc:aesgcm:v1:lost:" + b"x" * 60)})
         assert [*await scan(cluster, capsys, "secrets.v1", "-A")] == ["b", "c", "e"]
         assert [*await scan(cluster, capsys, "secrets.v1", "-n", "default", "-l", "app")] == ["b", "c"]
         for key in lost:
-            server._etcd("deleterange", {"key": key})
+            server.api.etcd("deleterange", {"key": key})
         assert not await scan(cluster, capsys, "secrets.v1", "-A")
