@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import pytest
-from tests.client.http.test_body import each, lines_of
 
 from informer.client.http import transport
 from informer.core.errors import ApiError
 from informer.testing import End, FakeApiServer, faults, match
+from tests.client.http.test_body import each, lines_of
 from tests.support import WIDGETS
 
 PATH = WIDGETS.path()
