@@ -2,6 +2,8 @@
 
 Property tests take the same examples each time, so that a change is judged by what it changes and a newcomer's first run by nothing
 else. With INFORMER_FAULT_EXAMPLES set, as by `nox -s faults`, they explore.
+
+INFORMER_TEST_HOST=eager (Python 3.12 or newer) gives each loop an eager task factory; `uvloop` replaces those of real time.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 from informer.testing.virtual import VirtualTimeLoop
+from tests.hosts import HOSTS, eager
 
 USER_ENVIRONMENT = dict(os.environ)
 
@@ -36,9 +39,14 @@ else:
 
 
 def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
+    host = os.environ.get("INFORMER_TEST_HOST", "asyncio")
+    if item.get_closest_marker("every_host"):
+        return HOSTS
     if item.get_closest_marker("real_time") or item.get_closest_marker("real"):
-        return {"real": asyncio.new_event_loop}
-    return {"virtual": VirtualTimeLoop}
+        return {"real": HOSTS[host]}
+    if item.get_closest_marker("eager_too") and "eager" in HOSTS:
+        return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)}
+    return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop}
 
 
 @pytest.hookimpl(wrapper=True)

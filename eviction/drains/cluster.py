@@ -5,7 +5,6 @@ They are Structs because an informer may hold one for each pod of the cluster.
 
 from __future__ import annotations
 
-import asyncio
 import re
 import time
 from collections.abc import Coroutine, Iterable
@@ -24,6 +23,7 @@ from informer.client.lister_watcher import ApiListerWatcher
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
+from informer.core.tasks import TaskGroup
 from informer.listerwatcher import timeouts
 from informer.listerwatcher.paging import Pager
 from informer.listerwatcher.protocol import Item, ListOptions, Withheld
@@ -302,7 +302,7 @@ class Failures:
 async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Run calls side by side. The first exception cancels the others and is raised as it is, not in a group."""
     try:
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             tasks = [group.create_task(call) for call in calls]
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from errors.exceptions[0].__cause__

@@ -21,6 +21,7 @@ from informer.core.errors import ApiError, SyncError
 from informer.core.objects import KubeObject
 from informer.core.problems import excerpt
 from informer.core.quarantined import QuarantinedObject
+from informer.core.tasks import TaskGroup
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine, QuarantineChange, Transition
 from informer.health.status import Health
@@ -91,7 +92,7 @@ async def _until_synced(informer: SharedInformer[KubeObject], target: Target) ->
 async def _first(*parts: Coroutine[Any, Any, None]) -> None:
     """Run until the first part ends; its error is the caller's. None of them may die unseen, as a lone task would."""
     try:
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             tasks = [group.create_task(part) for part in parts]
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in tasks:

@@ -39,6 +39,7 @@ from informer.core.errors import (
 )
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
+from informer.core.tasks import TaskGroup
 from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
@@ -197,7 +198,7 @@ class Controller:
         queue = self._queue = WorkQueue(backoff=self._backoff)
         self._metrics.observe(self)
         try:
-            async with asyncio.TaskGroup() as tasks:
+            async with TaskGroup() as tasks:
                 tasks.create_task(self._add_all(queue), name=f"first keys of {self.name}")
                 helpers = [
                     tasks.create_task(self._held.run(gate, self.add, partial(self._add_all, queue))),

@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from attrs import define, field
 
 from informer.core.errors import ApiError, InformerError, SyncError
+from informer.core.tasks import TaskGroup
 from informer.informers import waiting
 from informer.informers.scope import Scope
 from informer.informers.shared_informer import SharedInformer
@@ -78,7 +79,7 @@ class Gate:
     async def catching_up(self) -> AsyncIterator[None]:
         """List the newest state for a new leader, whose predecessor has just written. The body begins once a controller can."""
         self._relisting = {scope: scope.health.consecutive_failures for scope in self.scopes() if scope.cache.synced}
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             lists = tasks.create_task(waiting.for_each([*self._relisting], self._relist), name="newest state")
             await asyncio.wait([lists], timeout=1.0)  # the usual case, without the delay of polling
             await self.wait()

@@ -27,6 +27,7 @@ from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.controller.writes.writer import KindLookup, Writer
 from informer.core._aio import plain
 from informer.core.objects import KubeObject
+from informer.core.tasks import TaskGroup, create_task
 from informer.health.probes import liveness, readiness
 from informer.informers.factory import InformerFactory
 from informer.informers.shared_informer import InformerOptions, SharedInformer
@@ -118,7 +119,7 @@ class Manager:
         self._signalled = False
         self._running = False
         self._ended = asyncio.Event()
-        self._tasks: asyncio.TaskGroup | None = None  # of the controllers, while this process leads
+        self._tasks: TaskGroup | None = None  # of the controllers, while this process leads
         self._gate = Gate(name, self._informers, self._controllers.values())
         self._working: dict[Controller, asyncio.Task[None]] = {}
         self._writer: Writer | None = None
@@ -192,7 +193,7 @@ class Manager:
         if self._host is not None or self._body is not None:
             raise RuntimeError(f"manager {self.name} was used before; make a new one")
         entered = asyncio.get_running_loop().create_future()
-        self._host = asyncio.create_task(self._run_without_body(entered), name=f"manager {self.name}")
+        self._host = create_task(self._run_without_body(entered), name=f"manager {self.name}")
         try:
             await entered
         except asyncio.CancelledError:
@@ -316,10 +317,10 @@ class Manager:
                 f"enter the manager first: async with Manager({self.name!r}, …) as manager; or await start()"
             )
         self._running = True
-        work = asyncio.create_task(self._lead_and_work(), name=f"controllers of {self.name}")
+        work = create_task(self._lead_and_work(), name=f"controllers of {self.name}")
         # Not below, since this may be cancelled again while it waits there.
         work.add_done_callback(lambda _: self._ended.set())
-        stopping = asyncio.create_task(self._stopping.wait())
+        stopping = create_task(self._stopping.wait())
         try:
             await asyncio.wait({work, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if self.leads:  # else there is nothing to wait for
@@ -376,7 +377,7 @@ class Manager:
         count_leader(self._options.registry, self.name, +1)
         self.leads = True
         try:
-            async with asyncio.TaskGroup() as background:
+            async with TaskGroup() as background:
                 tasks = [
                     background.create_task(events.run(), name="events"),
                     background.create_task(
@@ -392,7 +393,7 @@ class Manager:
             count_leader(self._options.registry, self.name, -1)
 
     async def _run_controllers(self) -> None:
-        async with asyncio.TaskGroup() as self._tasks:
+        async with TaskGroup() as self._tasks:
             for controller in self._controllers.values():
                 self._begin(controller, self._tasks)
             await self._stopping.wait()
@@ -402,7 +403,7 @@ class Manager:
                 else:
                     task.cancel()
 
-    def _begin(self, controller: Controller, tasks: asyncio.TaskGroup) -> None:
+    def _begin(self, controller: Controller, tasks: TaskGroup) -> None:
         assert self._writer is not None
         running = self._run_controller(controller, self._writer)
         self._working[controller] = tasks.create_task(running, name=f"controller {controller.name}")

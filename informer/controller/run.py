@@ -15,6 +15,7 @@ from informer.controller.failures import most_serious
 from informer.controller.writes.writer import Write
 from informer.core.errors import InformerError
 from informer.core.objects import KubeObject
+from informer.core.tasks import create_task
 from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
@@ -51,7 +52,7 @@ class Run:
         self._clock = asyncio.get_running_loop().time
         self._started = self._clock()
         self.changes: set[tuple[str, str]] = set()
-        self.task = asyncio.create_task(call, name=f"reconcile {context.key}")
+        self.task = create_task(call, name=f"reconcile {context.key}")
         self._timeout = timeout
         self._name = name
         self._timed_out = False

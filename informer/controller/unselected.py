@@ -20,6 +20,7 @@ from informer.controller.writes.events import EventRecorder
 from informer.core.changes import Removed
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
+from informer.core.tasks import TaskGroup
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import Scope
@@ -112,7 +113,7 @@ class Unselected:
     async def run(self) -> None:
         """Keep a tracker running for each scope that is synced, until cancelled."""
         running: dict[Scope[KubeObject], asyncio.Task[None]] = {}
-        async with asyncio.TaskGroup() as tasks:
+        async with TaskGroup() as tasks:
             while self.informer.unselected:
                 for namespace, scope in self.informer.scopes.items():
                     if self.finalizes and scope.cache.synced and scope not in running:

@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 from attrs import define, field
 
 from informer.core.errors import InformerError
+from informer.core.tasks import TaskGroup, create_task
 
 _log = logging.getLogger("informer.handlers")
 
@@ -103,7 +104,7 @@ class BackgroundTasks:
     A task that other code cancels has failed, too. A plain TaskGroup would go on without it.
     """
 
-    _group: asyncio.TaskGroup = field(factory=asyncio.TaskGroup, init=False)
+    _group: TaskGroup = field(factory=TaskGroup, init=False)
     _owner: asyncio.Task[Any] | None = field(default=None, init=False)
     _ending: bool = field(default=False, init=False)
     _needed: set[asyncio.Task[None]] = field(factory=set, init=False)
@@ -127,7 +128,7 @@ class BackgroundTasks:
                 function.
         """
         entered = asyncio.get_running_loop().create_future()
-        self._host = asyncio.create_task(self._run(entered, on_failure), name=name)
+        self._host = create_task(self._run(entered, on_failure), name=name)
         try:
             await entered
         except asyncio.CancelledError:

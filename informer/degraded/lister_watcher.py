@@ -14,6 +14,7 @@ from attrs import define, field
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
 from informer.core.objects import KubeObject, content_digest
 from informer.core.resource import Resource
+from informer.core.tasks import create_task
 from informer.degraded.quarantine import Quarantine, Transition
 from informer.degraded.validator import Validator
 from informer.listerwatcher.paging import list_each
@@ -218,7 +219,7 @@ class DegradedListerWatcher(Generic[T_co]):
         so_far = _ListSoFar(self._quarantine.mark()) if options.send_initial_events else None
         async with self._source.watch(options) as events:
             self._quarantine.log_pending()
-            reminders = asyncio.create_task(self._quarantine.remind(), name=f"reminders of bad {self.resource}")
+            reminders = create_task(self._quarantine.remind(), name=f"reminders of bad {self.resource}")
             watching = asyncio.current_task()
 
             def ended(task: asyncio.Task[None]) -> None:

@@ -32,6 +32,7 @@ from informer.core.errors import ErrorLog, InformerError, NotFollowedError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.tasks import create_task
 from informer.health.status import Health, combine
 from informer.informers import waiting
 from informer.informers.options import InformerOptions
@@ -462,7 +463,7 @@ class SharedInformer(Generic[T]):
         scope = self._scope_of(namespace)
         scope.wanted_by = 0
         del self.scopes[namespace]
-        removal = self._removals[namespace] = asyncio.create_task(self._remove(namespace, scope))
+        removal = self._removals[namespace] = create_task(self._remove(namespace, scope))
         removal.add_done_callback(lambda _: self._removals.pop(namespace))
         await asyncio.shield(removal)  # half of it would leave objects that nothing updates any more
 

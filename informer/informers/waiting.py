@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from informer.cache.handlers import is_asynchronous
 from informer.cache.reflector_state import is_decimal
 from informer.core.errors import ApiError, InformerError, SyncError
+from informer.core.tasks import create_task
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import Scope
 
@@ -35,7 +36,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
     if len(scopes) == 1:  # as nearly always: no task
         await one(scopes[0])
         return
-    waits = [asyncio.create_task(one(scope)) for scope in scopes]
+    waits = [create_task(one(scope)) for scope in scopes]
     try:
         await asyncio.gather(*waits)
     finally:
@@ -76,7 +77,7 @@ async def for_relist(scope: Scope[T], timeout: float) -> bool:
         status = getattr(connection.last_error, "status", 0)
         return connection.failing and connection.failures >= _MAX_REFUSALS and status in {403, 404}
 
-    waits = [asyncio.create_task(scope.relist()), asyncio.create_task(scope.cache.wait(refused))]
+    waits = [create_task(scope.relist()), create_task(scope.cache.wait(refused))]
     try:
         done, _ = await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
     finally:

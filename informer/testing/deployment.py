@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from informer.controller import Manager, NotLeaderError
 from informer.core.resource import Resource
+from informer.core.tasks import create_task
 from informer.informers.shared_informer import InformerOptions
 from informer.testing.server import FakeApiServer
 
@@ -59,7 +60,7 @@ class FakeDeployment:
         self._name = name
         for resource in (*resources, LEASES, EVENTS):
             self.server.add_resource(resource)
-        self._replicas = [asyncio.create_task(self._run(operate, number)) for number in range(replicas)]
+        self._replicas = [create_task(self._run(operate, number)) for number in range(replicas)]
         return await self.leader()
 
     async def _run(self, operate: Callable[[Manager], Awaitable[object]], number: int) -> None:

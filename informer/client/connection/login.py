@@ -18,6 +18,7 @@ from informer.client.connection.errors import ConfigError
 from informer.client.connection.identity import Credentials, claim, fetch_credentials, id_token, impersonation_headers
 from informer.client.connection.kubeconfig import Context, Kubeconfig, User
 from informer.client.connection.tls import Pem, Tls, read_authority
+from informer.core.tasks import create_task
 
 _log = logging.getLogger("informer.api")
 
@@ -112,7 +113,7 @@ class Login:
         if self._closed:
             return
         if not self._renewal or self._renewal.done():
-            self._renewal = asyncio.create_task(self._try_to_fetch(needed=needed), name="renew credentials")
+            self._renewal = create_task(self._try_to_fetch(needed=needed), name="renew credentials")
         await asyncio.wait([self._renewal], timeout=None if needed else _WAIT_SECONDS)
 
     async def _try_to_fetch(self, *, needed: bool) -> None:

@@ -35,6 +35,7 @@ from informer.controller.leaderelection.lease import Lease
 from informer.controller.names import require_lease_name
 from informer.core.errors import ApiError, InformerError
 from informer.core.resource import require_namespace
+from informer.core.tasks import TaskGroup, create_task
 
 _NAMESPACE_FILE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
@@ -161,7 +162,7 @@ class LeaderElector:
                     await lease.read_if_available()
 
         try:
-            async with asyncio.TaskGroup() as group:
+            async with TaskGroup() as group:
                 polling = group.create_task(poll(), name=f"read the lease {lease}")
                 await until()
                 polling.cancel()
@@ -208,7 +209,7 @@ class LeaderElector:
     async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:
         """Renew the lease while the body runs, and cancel the body when it is lost."""
         leadership = _Leadership(f"the lease {lease}", self._renew_deadline, self._lease_duration, self._on_fatal)
-        renewals = asyncio.create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
+        renewals = create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
             async with leadership.timeout:
                 leadership.renewed(sent_at)
@@ -261,7 +262,7 @@ class LeaderElector:
                 if not result.done():
                     result.set_result(sent_at)
 
-        async with asyncio.TaskGroup() as group:
+        async with TaskGroup() as group:
             attempts = []
             while not result.done():
                 if leadership.seconds_left > 0:

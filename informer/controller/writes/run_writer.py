@@ -18,6 +18,7 @@ from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.tasks import create_task
 from informer.listerwatcher import timeouts
 
 T = TypeVar("T")
@@ -56,7 +57,7 @@ class RunWriter:
 
     async def perform(self, key: str, call: Callable[[], Awaitable[T]]) -> T:
         """Wait for a call that writes. It goes on when the run is cancelled, or its result would be unknown."""
-        task = asyncio.create_task(self._retry(key, call))
+        task = create_task(self._retry(key, call))
         self.under_way.add(task)
         task.add_done_callback(self._ended)
         return await asyncio.shield(task)

@@ -1,0 +1,74 @@
+"""`informer.core.tasks`: the library behaves the same under any task factory."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from typing import Any
+
+import pytest
+
+from informer import InformerFactory, KubeObject
+from informer.controller import Context, LeaderElector
+from informer.core.tasks import TaskGroup, create_task
+from informer.testing import FakeApiServer
+from tests.controller.operating import EVENTS, LEASES, WEBSITES, operating, website
+
+pytestmark = pytest.mark.eager_too
+
+
+async def note(log: list[str], text: str) -> str:
+    log.append(text)
+    return text
+
+
+async def test_tasks_begin_later_and_in_order() -> None:
+    """When tasks are created, they should begin in the next turn of the loop, in their order and under their names."""
+    log: list[str] = []
+    async with TaskGroup() as group:
+        tasks = [create_task(note(log, "a"), name="a"), group.create_task(note(log, "b"), name="b")]
+        assert log == []
+        await asyncio.sleep(0)
+        assert log == [task.get_name() for task in tasks] == [task.result() for task in tasks]
+
+
+async def test_the_factory_of_the_program() -> None:
+    """When a tracer has a task factory, it should see each task; one that is cancelled at once should never begin, nor warn."""
+    loop, log, made = asyncio.get_running_loop(), list[str](), list[Any]()
+    inner = loop.get_task_factory() or (lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options))
+    loop.set_task_factory(lambda *args, **options: made.append(inner(*args, **options)) or made[-1])
+    task = create_task(note(log, "a"))
+    task.cancel()
+    await asyncio.wait([task])
+    assert (log, made, task.cancelled()) == ([], [task], True)
+    del task, made[:]
+    gc.collect()
+
+
+async def test_a_handler_waits_for_its_registration() -> None:
+    """When a handler is added to a full cache, it should not be called before `add_handler` has returned."""
+    async with FakeApiServer([WEBSITES]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(WEBSITES, website())
+        websites, seen = factory.informer(WEBSITES), list[KubeObject]()
+        await websites.wait_for_sync()
+        websites.add_handler(on_add=seen.append)
+        assert seen == []
+        await asyncio.sleep(1)
+        assert len(seen) == 1
+
+
+async def test_a_manager_with_an_election_stops_from_a_run() -> None:
+    """When a run begins by stopping its manager, that should end at once and give the lease to the next candidate."""
+    clock = asyncio.get_running_loop().time
+
+    async def reconcile(_obj: KubeObject, _context: Context) -> None:
+        await manager.stop()
+
+    async with FakeApiServer([WEBSITES, LEASES, EVENTS]) as server, server.api_client() as api:
+        async with operating(server, reconcile, manager={"leader_election": True}) as (manager, _):
+            await asyncio.sleep(5)
+            assert manager.leads
+            began = clock()
+            server.create(WEBSITES, website())
+            async with LeaderElector(api, "websites").lead():
+                assert clock() - began < 5
