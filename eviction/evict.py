@@ -232,8 +232,6 @@ class _Attempt:
         """Try each pod once. Requests without an answer when the deadline passes are cancelled."""
         import asyncio  # noqa: PLC0415 - as above
 
-        from informer.core.tasks import TaskGroup  # noqa: PLC0415 - as above
-
         results: dict[PodRef, EvictResult] = {}
         slots = asyncio.Semaphore(self.concurrency)
         clock = asyncio.get_running_loop().time
@@ -247,7 +245,7 @@ class _Attempt:
                     self.metrics.attempted(kind, clock() - began)
 
         try:
-            async with asyncio.timeout(self.deadline.remaining()) as limit, TaskGroup() as group:
+            async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - any order will do
                 for pod in pods:
                     group.create_task(one(pod))
         except TimeoutError:
