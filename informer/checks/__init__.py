@@ -16,5 +16,16 @@ from informer.checks.field_checks import (
     schema,
     timestamp,
 )
+from informer.checks.value_types import of_type
 
-__all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
+__all__ = [
+    "Check",
+    "FieldCheck",
+    "SchemaCheck",
+    "duration",
+    "int_or_string",
+    "of_type",
+    "quantity",
+    "schema",
+    "timestamp",
+]

@@ -23,6 +23,8 @@ from typing import Any, TypeAlias, get_args
 from attrs import define, field
 
 from informer.checks import openapi_formats, patterns
+from informer.codec import fields, raw_json
+from informer.codec.fields import Steps
 from informer.core.objects import KubeObject
 from informer.core.problems import JsonType, Problem
 
@@ -123,22 +125,47 @@ class SchemaCheck:
         for error in sorted(
             validator.iter_errors(value), key=lambda error: [str(part) for part in error.absolute_path]
         ):
-            yield _problem(error, schema)
+            yield _problem(error, schema, obj.raw)
 
 
-def _problem(error: Any, root: Schema) -> Problem:
-    word = str(error.validator)
-    missing = error.instance is None and word in {"required", EMBEDDED}
+def _problem(error: Any, root: Schema, raw: bytes) -> Problem:
+    word, path = str(error.validator), tuple(error.absolute_path)
+    value = "" if error.instance is None and word in {"required", EMBEDDED} else _json(error.instance)
+    if value.startswith(("{", "[")) and (stored := fields.value_at(raw, path)):
+        value = _json(raw_json.decode_json(stored))  # as the command will find it: not pruned, and without new defaults
     expected = _EXPECTED.get(word)
+    named = word == EMBEDDED and path[-1] != "metadata"
     return Problem(
-        tuple(error.absolute_path),
-        "" if missing else json.dumps(error.instance, separators=(",", ":")),
+        path,
+        value,
         _REASONS.get(word) or error.message,
         "" if expected is None else expected(error.validator_value),
-        expected_types=("string",)
-        if word == EMBEDDED and error.path[-1] != "metadata"
-        else types_of(schema_at(root, error.absolute_path)),
+        expected_types=("string",) if named else types_of(schema_at(root, path)),
     )
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
+
+
+def version_schema(crd: Mapping[str, Any], version: str) -> Schema:
+    """The schema of one version of a CRD; empty when it has none."""
+    try:
+        return _read(crd)[1].get(version, {})
+    except ValueError:
+        return {}
+
+
+def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
+    """The places at which a schema takes any string, or anything at all."""
+    if schema.get(_PRESERVE) or ("string" in types_of(schema) and not {"enum", "format", "pattern"} & schema.keys()):
+        yield path
+    for name, part in schema.get("properties", {}).items():
+        if path or name not in _TYPE_META:
+            yield from open_places(part, (*path, name))
+    for word in ("items", "additionalProperties"):
+        if isinstance(schema.get(word), Mapping):
+            yield from open_places(schema[word], (*path, None))
 
 
 def schema_at(schema: Schema, path: Iterable[str | int]) -> Schema:

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Literal, Protocol
 
-from attrs import asdict, field, frozen
+from attrs import asdict, evolve, field, frozen
 
 from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import JsonType, Problem, json_types
+from informer.core.problems import JsonType, Problem, json_types, path_text
 
 __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 
@@ -30,11 +31,23 @@ class Check(Protocol):
         ...
 
 
+def as_words(words: Iterable[str]) -> tuple[str, ...]:
+    """The words of `allow=` as a tuple.
+
+    Raises:
+        TypeError: it is a single string, or has something else than strings in it.
+    """
+    found = tuple(words)
+    if isinstance(words, str) or not all(isinstance(word, str) for word in found):
+        raise TypeError(f"`allow` is a list of strings, even if there is one: allow=['Never'], not {words!r:.100}")
+    return found
+
+
 @frozen
 class FieldCheck:
     """A rule for one field, or for every item or value below `[*]`.
 
-    An absent field is no problem; a null one is when `nullable` is False. A null parent counts as absent, as Go's decoders
+    An absent field is no problem unless it is `required`; a null one is when `nullable` is False. A null parent counts as absent, as Go's decoders
     count it. A parent of another type, such as a list where the path goes through an object, is a problem at the parent:
     the field could not be read by any typed decoder.
 
@@ -46,6 +59,8 @@ class FieldCheck:
         expected: what would be accepted, for the report and the placeholder of a fix command; shown for sensitive objects, too.
         nullable: whether null is as good as absent.
         expected_types: the JSON types that a right value can have; see `Problem`.
+        allow: strings that are accepted whatever the rule says, such as `Never` for a duration.
+        required: the field must be there wherever its parent is.
 
     Raises:
         ValueError: the path cannot be read, or an expected type is none of JSON's.
@@ -56,6 +71,8 @@ class FieldCheck:
     expected: str
     nullable: bool = True
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
+    allow: tuple[str, ...] = field(default=(), converter=as_words, kw_only=True)
+    required: bool = field(default=False, kw_only=True)
     steps: Steps = field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
@@ -65,13 +82,26 @@ class FieldCheck:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        for name, value in {"expected_types": (), **state}.items():  # a pickle of an earlier release has no types
+        added = {"expected_types": (), "allow": (), "required": False}  # a pickle of an earlier release lacks these
+        for name, value in {**added, **state}.items():
             object.__setattr__(self, name, value)
+
+    def allowing(self, words: Iterable[str]) -> FieldCheck:
+        """The same check, which accepts these strings too, and says so in what it expects."""
+        words = as_words(words)
+        return evolve(
+            self,
+            expected=", or ".join([self.expected, *map(json.dumps, words)]),
+            expected_types=(*self.expected_types, "string") if words and self.expected_types else self.expected_types,
+            allow=(*self.allow, *words),
+        )
 
     def judge(self, raw: bytes) -> str | None:
         """Apply the rule, and `nullable` to null."""
         if raw == b"null":
             return None if self.nullable else "must not be null"
+        if self.allow and raw.startswith(b'"') and formats.string_of(raw)[0] in self.allow:
+            return None
         return self.rule(raw)
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
@@ -80,16 +110,10 @@ class FieldCheck:
         Raises:
             ValueError: the object's bytes are not valid JSON.
         """
-        for found in fields.find(obj.raw, self.steps):
+        for found in fields.find(obj.raw, self.steps, absent=self.required):
             if found.wanted:
-                yield Problem(
-                    found.path,
-                    _text(found.raw),
-                    f"not {found.wanted}",
-                    found.wanted,
-                    expected_types=("object", "array"),
-                )
-            elif reason := self.judge(found.raw):
+                yield self._in_the_way(found)
+            elif reason := self.judge(found.raw) if found.raw else "required and missing":
                 yield Problem(
                     found.path,
                     _text(found.raw),
@@ -98,6 +122,29 @@ class FieldCheck:
                     expected_is_constant=True,
                     expected_types=self.expected_types,
                 )
+
+    def _in_the_way(self, parent: Found) -> Problem:
+        """The problem of a parent. Go prints paths without their lists, so with a list of objects the path is the likelier fault."""
+        depth, advice = len(parent.path), ""
+        if _is_list_of_objects(parent.raw):
+            meant = path_text((*self.steps[:depth], *_with_lists(parent.raw, self.steps[depth:])))
+            advice = f"it is a list; if the check means its items, write its path as {meant}"
+        types: tuple[JsonType, ...] = ("object",) if self.steps[depth] is not None else ("object", "array")
+        reason = f"not {parent.wanted}"
+        return Problem(parent.path, _text(parent.raw), reason, parent.wanted, expected_types=types, no_command=advice)
+
+
+def _is_list_of_objects(raw: bytes) -> bool:
+    return raw.startswith(b"[") and all(item.startswith((b"{", b"[", b"n")) for item in fields.list_elements(raw))
+
+
+def _with_lists(raw: bytes, steps: Steps) -> Steps:
+    """The steps with a `[*]` added for each list that is in their way."""
+    for found in _find(raw, steps):
+        if found.wanted and _is_list_of_objects(found.raw):
+            depth = len(found.path)
+            return _with_lists(raw, (*steps[:depth], None, *steps[depth:]))
+    return steps
 
 
 def _text(raw: bytes) -> str:
@@ -216,48 +263,44 @@ def parse_path(text: str) -> Steps:
     return tuple(steps)
 
 
-def duration(path: str, *, nullable: bool = True) -> FieldCheck:
+def duration(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
     """The field is a Go duration in a string, as metav1.Duration reads it: `10m`, `1h30m`, never a bare `1`.
 
-    Set `nullable=False` where the Go type is no pointer: there null is as bad as `""`.
+    Set `nullable=False` where the Go type is no pointer: there null is as bad as `""`. `allow` names words that the program
+    takes as well, such as `["Never"]`; `quantity` and `timestamp` have it too.
     """
-    return FieldCheck(path, formats.duration_rule, "a duration such as 10m", nullable, expected_types=("string",))
+    return _string_check(path, formats.duration_rule, "a duration such as 10m", nullable).allowing(allow)
 
 
-def quantity(path: str, *, nullable: bool = True) -> FieldCheck:
+def quantity(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
     """The field is a resource.Quantity: `500m`, `1.5Gi`, or a bare number."""
-    return FieldCheck(path, formats.quantity_rule, "a quantity such as 500m", nullable, expected_types=("string",))
+    expected = "a quantity such as 500m for CPU or 10Gi for bytes"  # the server takes 500m for half a byte
+    return _string_check(path, formats.quantity_rule, expected, nullable).allowing(allow)
 
 
 def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
     """The field is an intstr.IntOrString: a 32-bit integer or any string. `true` is neither."""
-    return FieldCheck(
-        path,
-        formats.int_or_string_rule,
-        "an integer or a string such as 25%",
-        nullable,
-        expected_types=("integer", "string"),
-    )
+    expected = "an integer or a string such as 25%"
+    return FieldCheck(path, formats.int_or_string_rule, expected, nullable, expected_types=("integer", "string"))
 
 
-def timestamp(path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", nullable: bool = True) -> FieldCheck:
+def timestamp(
+    path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", nullable: bool = True, allow: Iterable[str] = ()
+) -> FieldCheck:
     """The field is an RFC 3339 timestamp, as metav1.Time reads it, or metav1.MicroTime, which wants six digits of fraction.
 
     Raises:
         ValueError: there is no such type.
     """
-    if go_type == "MicroTime":
-        expected = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
-        return FieldCheck(path, formats.micro_time_rule, expected, nullable, expected_types=("string",))
-    if go_type != "Time":
+    if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type is {go_type!r}; it must be 'Time' or 'MicroTime'")
-    return FieldCheck(
-        path,
-        formats.time_rule,
-        "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z",
-        nullable,
-        expected_types=("string",),
-    )
+    rule, fraction = (formats.time_rule, "") if go_type == "Time" else (formats.micro_time_rule, ".000000")
+    expected = f"an RFC 3339 timestamp such as 2030-01-31T12:00:00{fraction}Z"
+    return _string_check(path, rule, expected, nullable).allowing(allow)
+
+
+def _string_check(path: str, rule: fields.Rule, expected: str, nullable: bool) -> FieldCheck:
+    return FieldCheck(path, rule, expected, nullable, expected_types=("string",))
 
 
 def schema(crd: Mapping[str, Any]) -> SchemaCheck:

@@ -164,19 +164,19 @@ def time_problem(text: str, *, micro: bool = False) -> str | None:
 
 def duration_rule(raw: bytes) -> str | None:
     """As metav1.Duration: a JSON string that holds a Go duration. A bare number is refused, as Go refuses it."""
-    text, wrong_type = _string(raw)
+    text, wrong_type = string_of(raw)
     return wrong_type or duration_problem(text)
 
 
 def time_rule(raw: bytes) -> str | None:
     """As metav1.Time: a JSON string that holds an RFC 3339 timestamp."""
-    text, wrong_type = _string(raw)
+    text, wrong_type = string_of(raw)
     return wrong_type or time_problem(text)
 
 
 def micro_time_rule(raw: bytes) -> str | None:
     """As metav1.MicroTime: the same with six digits of fraction."""
-    text, wrong_type = _string(raw)
+    text, wrong_type = string_of(raw)
     return wrong_type or time_problem(text, micro=True)
 
 
@@ -185,7 +185,7 @@ def quantity_rule(raw: bytes) -> str | None:
 
     Its decoder takes off quotes and white space and never looks at JSON escapes; neither does this.
     """
-    kind = _json_type(raw)
+    kind = json_type(raw)
     if kind not in {"a string", "a number"}:
         return f"{kind}, not a quantity"
     try:
@@ -200,9 +200,9 @@ _INTEGER = re.compile(rb"-?[0-9]+")
 
 def int_or_string_rule(raw: bytes) -> str | None:
     """As intstr.IntOrString: a JSON string, or a whole number of 32 bits. `true` is neither."""
-    kind = _json_type(raw)
+    kind = json_type(raw)
     if kind == "a string":
-        return _string(raw)[1]
+        return string_of(raw)[1]
     if kind != "a number":
         return f"{kind}, neither an integer nor a string"
     if not _INTEGER.fullmatch(raw):
@@ -210,9 +210,9 @@ def int_or_string_rule(raw: bytes) -> str | None:
     return None if _fits(raw.decode(), 32) else "does not fit into 32 bits"
 
 
-def _string(raw: bytes) -> tuple[str, str | None]:
+def string_of(raw: bytes) -> tuple[str, str | None]:
     """The text of a JSON string, or why there is none."""
-    kind = _json_type(raw)
+    kind = json_type(raw)
     if kind != "a string":
         return "", f"{kind}, not a string"
     try:
@@ -221,7 +221,8 @@ def _string(raw: bytes) -> tuple[str, str | None]:
         return "", str(error)
 
 
-def _json_type(raw: bytes) -> str:
+def json_type(raw: bytes) -> str:
+    """The type of a JSON text for a sentence: `a string`, `a list`, `null`."""
     names = {b'"': "a string", b"{": "an object", b"[": "a list", b"t": "a boolean", b"f": "a boolean"}
     if raw[:4] == b"null":
         return "null"

@@ -9,12 +9,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import count
 from typing import Any
 
 from informer.checks.crd_schema import INT_OR_STRING
+from informer.checks.value_types import RANGES
 
 _DURATION = r"r'^[-+]?(0|(([0-9]+([.][0-9]*)?|[.][0-9]+)([nu\x{b5}\x{3bc}m]?s|m|h))+)$'"
 _TIMESTAMP = r"r'^[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}([.][0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2})$'"
+_LETTER = r"[A-Za-z0-9+/][\r\n]*"
+_BASE64 = rf"r'^[\r\n]*(({_LETTER}){{4}})*(({_LETTER}){{2}}(=[\r\n]*){{2}}|({_LETTER}){{3}}=[\r\n]*)?$'"
+# The type in a schema that is all a check asks for, and CEL's names of it.
+_TYPES = {"string": ["string"], "number": ["int", "double"], "boolean": ["bool"], "array": ["list"], "object": ["map"]}
+_NO_STRINGS = {"byte", "date", "date-time", "duration"}  # formats whose values a CRD's rules get as other types
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _ESCAPES = {".": "__dot__", "-": "__dash__", "/": "__slash__"}
 _KEYWORD = re.compile(
@@ -27,7 +34,13 @@ class NoRuleError(ValueError):
 
 
 def expression(
-    base: str, schema: Mapping[str, Any] | None, steps: Sequence[str | None], kind: str, *, typed: bool = False
+    base: str,
+    schema: Mapping[str, Any] | None,
+    steps: Sequence[str | None],
+    kind: str,
+    *,
+    typed: bool = False,
+    allow: Sequence[str] = (),
 ) -> str:
     """The condition that holds when everything at a path is good, absent or null.
 
@@ -37,20 +50,33 @@ def expression(
         steps: the way to the field; None is every item of a list, or every value of a map.
         kind: of the check, one of `checks.KINDS`.
         typed: only declared fields can be named, as inside a CRD; a policy sees all.
+        allow: strings that are good as well.
 
     Raises:
         NoRuleError: CEL cannot get there, or the schema says that the field is something else.
     """
     if not steps:
-        return _leaf(base, schema, kind)
+        if typed and (schema or {}).get("format") in _NO_STRINGS:
+            raise NoRuleError("its format hides the text from the rules of a CRD, so only the policy can have a rule")
+        return _leaf(base, schema, kind, allow)
     step, rest = steps[0], steps[1:]
+
+    def below(value: str, inner: Mapping[str, Any] | None) -> str:
+        return _unless_null(value, inner, expression(value, inner, rest, kind, typed=typed, allow=allow))
+
     if step is None:
-        inner, variable, item = _each(base, schema)
-        return f"{base}.all({variable}, {_unless_null(item, inner, expression(item, inner, rest, kind, typed=typed))})"
+        taken = re.findall(r"i[0-9]+", base)
+        variable = next(name for number in count(len(taken)) if (name := f"i{number}") not in taken)
+        inner, shapes = _each(schema, typed=typed)
+        items = {"list": variable, "map": f"{base}[{variable}]"}
+        each = [f"{base}.all({variable}, {below(items[shape], inner)})" for shape in shapes]
+        return each[0] if len(each) == 1 else f"(type({base}) == list ? {each[0]} : {each[1]})"
     inner, guard, member = _member(base, schema, step, typed=typed)
     if typed and inner is None:
         raise NoRuleError(f"the schema does not declare {step}, so only the policy can have a rule for it")
-    return f"({guard} || {_unless_null(member, inner, expression(member, inner, rest, kind, typed=typed))})"
+    if kind == "required" and not rest:
+        return f"(!({guard}) && dyn({member}) != null)" if inner is None or inner.get("nullable") else f"!({guard})"
+    return f"({guard} || {below(member, inner)})"
 
 
 def needed_version(rules: Iterable[str]) -> str:
@@ -88,12 +114,14 @@ def _below(schema: Mapping[str, Any], step: str | None) -> Mapping[str, Any]:
     return found if isinstance(found, Mapping) else {}
 
 
-def _each(base: str, schema: Mapping[str, Any] | None) -> tuple[Mapping[str, Any] | None, str, str]:
-    variable = f"i{base.count('.all(') + len(re.findall(r'i[0-9]', base))}"
+def _each(schema: Mapping[str, Any] | None, *, typed: bool) -> tuple[Mapping[str, Any] | None, Sequence[str]]:
+    """The schema of what `[*]` stands for, and whether that is in a list or a map; both where the schema does not say."""
     if schema is not None and isinstance(schema.get("items"), Mapping):
-        return schema["items"], variable, variable
+        return schema["items"], ["list"]
     if schema is not None and isinstance(schema.get("additionalProperties"), Mapping):
-        return schema["additionalProperties"], variable, f"{base}[{variable}]"
+        return schema["additionalProperties"], ["map"]
+    if not typed and (schema is None or schema.get("x-kubernetes-preserve-unknown-fields")):
+        return None, ["list", "map"]
     raise NoRuleError("the schema does not say whether [*] stands for a list or a map there")
 
 
@@ -104,6 +132,8 @@ def _member(
     if name not in properties and isinstance((schema or {}).get("additionalProperties"), Mapping):
         present, value = _by_key(base, name)
         return (schema or {})["additionalProperties"], f"!({present})", value
+    if (schema or {}).get("type") == "array":
+        raise NoRuleError(f"the schema has a list before {name}: write [*].{name} for its items")
     declared = properties.get(name)
     if declared is None and schema is not None and not schema.get("x-kubernetes-preserve-unknown-fields"):
         raise NoRuleError(f"the schema has no field {name}: the server drops it")
@@ -157,25 +187,17 @@ def _unless_null(value: str, schema: Mapping[str, Any] | None, condition: str) -
     return f"(dyn({value}) == null || {condition})" if nullable else condition
 
 
-def _leaf(value: str, schema: Mapping[str, Any] | None, kind: str) -> str:
+def _leaf(value: str, schema: Mapping[str, Any] | None, kind: str, allow: Sequence[str]) -> str:
     """The condition for the field itself: as text, as a number, or as either where the schema leaves that open."""
-    match kind:
-        case "duration":
-            text = f"{value}.matches({_DURATION}) && duration({value}) == duration({value})"
-            number = other = "false"
-        case "timestamp":
-            text = f"{value}.matches({_TIMESTAMP}) && timestamp({value}) == timestamp({value})"
-            number = other = "false"
-        case "quantity":
-            text, number, other = f"isQuantity({value})", "true", f"(type({value}) == int || type({value}) == double)"
-        case "int-or-string":
-            text, number = "true", f"{value} >= -2147483648 && {value} <= 2147483647"
-            other = f"type({value}) == int && {number}"
-        case _:
-            raise NoRuleError(f"no rule is known for {kind}")
+    text, number, other = _conditions(value, kind)
+    if allow and text != "true":
+        words = f"{value} in [{', '.join(map(_string, allow))}]"
+        text = words if text == "false" else f"({words} || {text})"
     declared = INT_OR_STRING if schema and schema.get(INT_OR_STRING) else str((schema or {}).get("type") or "")
     match declared:
-        case "string":
+        case _ if kind == "required" or (declared == kind and kind in _TYPES):
+            return "true"
+        case "string" if text != "false":
             return text
         case "integer" if number != "false":
             return number
@@ -184,3 +206,26 @@ def _leaf(value: str, schema: Mapping[str, Any] | None, kind: str) -> str:
         case "" | "x-kubernetes-int-or-string":
             return f"(type({value}) == string ? ({text}) : ({number if declared else other}))"
     raise NoRuleError(f"the schema says {declared}, which no {kind} is")
+
+
+def _conditions(value: str, kind: str) -> tuple[str, str, str]:
+    """The conditions of a kind of check for a string, for an integer, and for anything that is no string."""
+    match kind:
+        case "duration":
+            return f"{value}.matches({_DURATION}) && duration({value}) == duration({value})", "false", "false"
+        case "timestamp":
+            return f"{value}.matches({_TIMESTAMP}) && timestamp({value}) == timestamp({value})", "false", "false"
+        case "quantity":
+            return f"isQuantity({value})", "true", f"(type({value}) == int || type({value}) == double)"
+        case "base64":
+            return f"{value}.matches({_BASE64})", "false", "false"
+        case "enum" | "required":
+            return "false", "false", "false"
+        case _ if kind in _TYPES:
+            other = " || ".join(f"type({value}) == {name}" for name in _TYPES[kind])
+            return str(kind == "string").lower(), str(kind == "number").lower(), other
+        case _ if limits := RANGES.get("int32" if kind == "int-or-string" else kind):
+            top = min(limits.stop, 1 << 63) - 1  # CEL's int has 64 bits, and so has the server's
+            number = "true" if kind == "integer" else f"{value} >= {limits.start} && {value} <= {top}"
+            return str(kind == "int-or-string").lower(), number, f"type({value}) == int && {number}"
+    raise NoRuleError(f"no rule is known for {kind}")

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 from attrs import frozen
 
 from informer import checks
 from informer.checks.crd_schema import SchemaCheck, as_stored
 from informer.checks.field_checks import FieldCheck
+from informer.checks.value_types import TypeName
 from informer.cli.errors import CommandError, explain, one_line
 from informer.client.discovery import document
 from informer.client.lister_watcher import CallsApi
@@ -19,11 +22,20 @@ from informer.codec import kube_yaml
 from informer.core.errors import ApiError
 from informer.core.resource import Resource
 
+_COMMA = "\\,"  # inside a word of --allow
+
+
+def _required(path: str) -> FieldCheck:
+    return FieldCheck(path, lambda _: None, "a value", nullable=False, required=True)
+
+
 KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
     "duration": checks.duration,
     "quantity": checks.quantity,
     "int-or-string": checks.int_or_string,
     "timestamp": checks.timestamp,
+    **{name: partial(checks.of_type, name=name) for name in get_args(TypeName)},
+    "required": _required,
 }
 
 
@@ -39,9 +51,26 @@ class CheckOption:
     kind: str
     check: FieldCheck
 
+    @classmethod
+    def of(cls, kind: str, path: str, allow: Sequence[str] = ()) -> CheckOption:
+        """The check of a kind, which accepts the words of `allow` too.
 
-def parse_check(text: str) -> CheckOption:
-    """Read `duration:spec.nodeDrainTimeout`.
+        Raises:
+            ValueError: the path cannot be read, or an enum has no words.
+        """
+        return cls(
+            kind, checks.of_type(path, "enum", allow=allow) if kind == "enum" else KINDS[kind](path).allowing(allow)
+        )
+
+    @property
+    def arguments(self) -> Sequence[str]:
+        """The words of a command line that ask for it."""
+        allow = [f"--allow={word.replace(',', _COMMA)}" for word in self.check.allow]
+        return ["--check", f"{self.kind}:{self.check.path}", *allow]
+
+
+def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
+    """Read `duration:spec.nodeDrainTimeout`, and the values of each `--allow` that follows it.
 
     Raises:
         argparse.ArgumentTypeError: it is something else; the message shows the form.
@@ -51,8 +80,9 @@ def parse_check(text: str) -> CheckOption:
         raise argparse.ArgumentTypeError(
             f"{text!r} is not a check; write KIND:FIELD, such as duration:spec.nodeDrainTimeout; kinds are {', '.join(KINDS)}"
         )
+    words = [word.replace(_COMMA, ",") for value in allow for word in re.split(r"(?<!\\),", value)]
     try:
-        return CheckOption(kind, KINDS[kind](path))
+        return CheckOption.of(kind, path, words)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 

@@ -35,6 +35,15 @@ class _Parser(argparse.ArgumentParser):
         sys.exit(2)
 
 
+class _Allow(argparse.Action):
+    """Adds words to the `--check` before it."""
+
+    def __call__(self, parser: argparse.ArgumentParser, options: argparse.Namespace, words: object, *_: object) -> None:
+        if not options.check:
+            parser.error("--allow belongs behind the --check that it is for: --check duration:spec.after --allow Never")
+        options.check[-1].append(words)
+
+
 def parser() -> argparse.ArgumentParser:
     """The whole command line."""
     raw = argparse.RawDescriptionHelpFormatter
@@ -91,11 +100,17 @@ def _target(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--check",
         action="append",
-        type=parse_check,
+        type=lambda text: [text],  # each --allow is appended, and `parse` makes the check of it
         default=[],
         metavar="KIND:FIELD",
         help=f"a field that must be readable; KIND is one of {', '.join(KINDS)}, and FIELD such as "
         "spec.nodeDrainTimeout or spec.groups[*].tenant; repeatable",
+    )
+    command.add_argument(
+        "--allow",
+        action=_Allow,
+        metavar="WORDS",
+        help="after a --check: strings that it accepts too, such as Never, or the words of an enum: A,B",
     )
     schemas = command.add_mutually_exclusive_group()
     schemas.add_argument("--crd-schema", action="store_true", help="check by the schema of the CRD in the cluster")
@@ -104,6 +119,8 @@ def _target(command: argparse.ArgumentParser) -> None:
     )
     scope = command.add_mutually_exclusive_group()
     scope.add_argument("-A", "--all-namespaces", action="store_true")
+    # Abbreviations of --all-namespaces, which --allow would make ambiguous.
+    scope.add_argument("--a", "--al", "--all", dest="all_namespaces", action="store_true", help=argparse.SUPPRESS)
     scope.add_argument("-n", "--namespace", metavar="NS", help="default: the context's namespace")
     command.add_argument("-l", "--selector", default="", metavar="LABELS", help="such as app=web,tier!=cache")
     command.add_argument("--field-selector", default="", metavar="FIELDS", help="such as metadata.name=a")
@@ -138,6 +155,11 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     if options.command is None:
         whole.print_help()
         sys.exit(0)
+    try:
+        options.check = [parse_check(text, allow) for text, *allow in getattr(options, "check", ())]
+    except argparse.ArgumentTypeError as error:
+        whole.prog += f" {options.command}"
+        whole.error(f"argument --check: {error}")
     if getattr(options, "print_rules", False):
         if not options.check:
             whole.error("--print-rules needs at least one --check to make a rule of")

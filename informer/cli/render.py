@@ -60,9 +60,7 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
         yield ""
         commands = [command for entry in report.bad for command in entry.fix_commands()]
         if commands:
-            # Or the next one would get the same value.
-            again = ", with `unset VALUE` before the next one" if len(commands) > 1 else ""
-            yield style("head", f"To fix them, put the right value in front, such as VALUE=10m; and run{again}:")
+            yield style("head", _how_to_run(report.bad, several=len(commands) > 1))
             yield from (f"  {command}" for command in commands)
         for entry in report.bad:
             if gap := fix_commands.gap(entry):
@@ -71,6 +69,14 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
                 yield f"  {excerpt(entry.key, 530)} {entry.termination}"
         yield ""
     yield style("bad" if report.bad or report.unidentifiable else "good", summary(report, resource, where, by))
+
+
+def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
+    """The line above the commands. It has no example, since 10m is also a valid size, of a hundredth of a byte."""
+    names = list(dict.fromkeys(name for entry in bad for name in fix_commands.variables(entry)))
+    values = " ".join(f"{name}=...;" for name in names[:3])
+    again = f", with `unset {' '.join(names)}` before the next one" if several else ""  # or it gets the same value
+    return f"To fix them, put the right value in front, as in {values} and run{again}:"
 
 
 def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style) -> Iterable[str]:

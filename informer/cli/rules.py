@@ -23,6 +23,7 @@ from informer.core.resource import Resource
 
 _RULES = "x-kubernetes-validations"
 _LENGTH = 64  # longer than any duration, quantity or timestamp in real use
+_ANY_LENGTH = {"base64", "string"}
 
 
 @frozen
@@ -64,10 +65,13 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
         except cel.NoRuleError as error:
             notes.append(f"no rule for {one.check.path}: {error}")
             continue
-        way, node, rest = cel.descend(schema, one.check.steps)
+        # The rule of a required field stands at its parent, since that of an absent field is not asked.
+        last = one.check.steps[-1:] if one.check.required else ()
+        way, node, rest = cel.descend(schema, one.check.steps[: len(one.check.steps) - len(last)])
         try:
             _require_limits(schema, way)
-            rule = cel.expression("self", node, rest, one.kind, typed=True)
+            _require_length(one, way, node)
+            rule = cel.expression("self", node, [*rest, *last], one.kind, typed=True, allow=one.check.allow)
         except cel.NoRuleError as error:
             notes.append(f"no rule in the CRD for {one.check.path}: {error}")
             continue
@@ -122,15 +126,18 @@ def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
 
 
 def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
-    rule = cel.expression("object", schema, one.check.steps, one.kind)
+    rule = cel.expression("object", schema, one.check.steps, one.kind, allow=one.check.allow)
     # A policy does not ratchet as a CRD's rules do, so it is told to.
     conditions, places = ["request.operation == 'UPDATE'"], []
-    for place in ("object", "oldObject"):
-        for step in takewhile(lambda step: step is not None, one.check.steps):
+    steps = [*takewhile(lambda step: step is not None, one.check.steps)]
+    missing = one.check.required and len(steps) == len(one.check.steps)  # it stays missing while the object changes
+    for place in ("oldObject",) if missing else ("object", "oldObject"):
+        for step in steps:
             present, place = cel.untyped_member(place, str(step))  # noqa: PLW2901 - one step further down
             conditions.append(present)
         places.append(place)
-    return f"({' && '.join([*conditions, ' == '.join(places)])}) || {rule}"
+    last = f"!({conditions.pop()})" if missing else " == ".join(places)
+    return f"({' && '.join([*conditions, last])}) || {rule}"
 
 
 def _schema(crd: Mapping[str, Any], resource: Resource) -> tuple[int, Mapping[str, Any]]:
@@ -154,6 +161,12 @@ def _require_limits(schema: Mapping[str, Any], way: Sequence[str]) -> None:
                 f"{path} has no maxItems or maxProperties, and the server refuses rules of unlimited cost; set a limit first,"
                 " or use the policy"
             )
+
+
+def _require_length(one: CheckOption, way: Sequence[str], node: Mapping[str, Any]) -> None:
+    """Refuse to add a `maxLength` that good values may exceed."""
+    if _bound(way, node) and (one.kind in _ANY_LENGTH or any(len(word) > _LENGTH for word in one.check.allow)):
+        raise cel.NoRuleError("it has no maxLength, which a rule in a list or map needs; set one, or use the policy")
 
 
 def _at(schema: Mapping[str, Any], way: Iterable[str]) -> Mapping[str, Any]:

@@ -6,6 +6,7 @@ import argparse
 import sys
 from collections.abc import Iterable, Sequence
 
+from informer.checks.crd_schema import open_places, version_schema
 from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
 from informer.cli.errors import CommandError, one_line
@@ -13,7 +14,7 @@ from informer.cli.target import Target, open_target
 from informer.cli.unreadable import Search
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import Problem, path_text
 from informer.degraded.scan import ScanReport, scan
 from informer.listerwatcher.storage_errors import is_storage_error
 
@@ -105,4 +106,13 @@ def _notes(report: ScanReport, unseen: UnseenPaths, target: Target, *, checked: 
     if unjudged:
         shown = "; ".join(unjudged[:3]) + f"; and {len(unjudged) - 3} more" * (len(unjudged) > 3)
         notes.append(f"{len(unjudged)} parts of the schema were not checked: {shown}")
+    if target.by_schema and report.checked and not report.bad:
+        places = [
+            path_text(path) or "the object" for path in open_places(version_schema(target.crd, target.resource.version))
+        ]
+        shown = one_line(", ".join(places[:3])) + f" and {len(places) - 3:,} more" * (len(places) > 3)
+        notes.append(
+            (f"the schema takes any string, or anything, at {shown}, so these were not judged; " if places else "")
+            + "a program may refuse more than the schema does: give its error with --error, or a stricter CRD with --crd-file"
+        )
     return notes

@@ -191,16 +191,18 @@ class Found:
     wanted: str = ""
 
 
-def find(raw: bytes, steps: Steps) -> Iterator[Found]:
+def find(raw: bytes, steps: Steps, *, absent: bool = False) -> Iterator[Found]:
     """Everything at a path, and every parent that is neither null nor what the path needs.
+
+    With `absent`, also the path's last name where its parent lacks it, with an empty text.
 
     Raises:
         ValueError: the bytes are not valid JSON.
     """
-    yield from _descend((), raw, steps)
+    yield from _descend((), raw, steps, absent=absent)
 
 
-def _descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterator[Found]:
+def _descend(path: tuple[str | int, ...], raw: bytes, steps: Steps, *, absent: bool) -> Iterator[Found]:
     if not steps:
         yield Found(path, raw)
         return
@@ -210,11 +212,13 @@ def _descend(path: tuple[str | int, ...], raw: bytes, steps: Steps) -> Iterator[
     opening = raw[:1]
     if opening == b"{":
         members = object_members(raw)
+        if absent and not rest and step is not None:
+            members.setdefault(step, b"")
         for name in members if step is None else [step] if step in members else []:
-            yield from _descend((*path, name), members[name], rest)
+            yield from _descend((*path, name), members[name], rest, absent=absent)
     elif opening == b"[" and step is None:
         for i, element in enumerate(list_elements(raw)):
-            yield from _descend((*path, i), element, rest)
+            yield from _descend((*path, i), element, rest, absent=absent)
     else:
         yield Found(path, raw, "a list or an object" if step is None else "an object")
 
@@ -251,3 +255,17 @@ def value_at(raw: bytes, path: Iterable[str | int]) -> bytes | None:
     except (ValueError, LookupError):
         return None
     return raw
+
+
+def replaced(raw: bytes, path: Sequence[str | int], value: bytes) -> bytes:
+    """A JSON text with another value at one exact path.
+
+    Raises:
+        ValueError, LookupError: there is no such path.
+    """
+    if not path:
+        return value
+    part, rest = path[0], path[1:]
+    parts: Any = _elements(raw) if isinstance(part, int) else _members(raw)
+    parts[part] = Raw(replaced(bytes(parts[part]), rest, value))
+    return msgspec.json.encode(parts)

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from informer.core.problems import JsonType, Path, Problem
+from informer.core.problems import JsonType, Path, Problem, excerpt
 from informer.core.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
@@ -55,23 +55,27 @@ def commands(entry: _BadObject) -> tuple[str, ...]:
     """One command that patches all bad fields, and a second one for those under `.status`.
 
     A server may refuse a patch that leaves another field bad, hence one for all. A merge patch where every field is a plain
-    object member; else a JSON patch (RFC 6902) that first tests the present values, since the positions in a list may have
-    moved. A value that a JSON patch cannot carry unharmed through kubectl (long, hidden, beyond 64 bits, or with a
+    object member of a known type; else a JSON patch (RFC 6902) that first tests the present values, since the positions in a
+    list may have moved. A value that a JSON patch cannot carry unharmed through kubectl (long, hidden, beyond 64 bits, or with a
     surrogate pair, which kubectl's YAML reader refuses) is guarded by the resource version instead.
 
-    The value to fill in is `$VALUE`; of several, each has its own: `$VALUE1`, `$VALUE2`. Problems without a path get no
-    command, nor do objects whose name no server would take; see `gap`.
+    The value to fill in is `$VALUE`; of several, each has its own: `$VALUE1`, `$VALUE2`. Problems without a path or with
+    `no_command` get none, nor do objects whose name no server would take; see `gap`.
     """
     if not _addressable(entry):
         return ()
     bad = _outermost(entry.problems)
-    values = {
-        problem.path: _variable(problem, f"VALUE{n}" if len(bad) > 1 else "VALUE") for n, problem in enumerate(bad, 1)
-    }
+    values = {problem.path: _variable(problem, name) for problem, name in zip(bad, variables(entry), strict=True)}
     status = [problem for problem in bad if problem.path[0] == "status"]
     others = [problem for problem in bad if problem.path[0] != "status"]
     made = (_command(entry, others, values), _status_command(entry, status, values))
     return tuple(command for command in made if command)
+
+
+def variables(entry: _BadObject) -> Sequence[str]:
+    """The names of the shell variables in an object's commands."""
+    count = len(_outermost(entry.problems))
+    return ["VALUE"] if count == 1 else [f"VALUE{n}" for n in range(1, count + 1)]
 
 
 def gap(entry: _BadObject) -> str:
@@ -81,6 +85,8 @@ def gap(entry: _BadObject) -> str:
     pathless = sum(not problem.path for problem in entry.problems)
     if pathless:
         return f"no fix command for {pathless} of {len(entry.problems)} problems: the decoder does not tell the field"
+    if left_out := next((problem for problem in entry.problems if problem.no_command), None):
+        return f"no fix command for {excerpt(left_out.path_text)}: {left_out.no_command}"
     return "" if commands(entry) else "no fix command: no patch can carry these names and guard the present values"
 
 
@@ -95,6 +101,7 @@ def _addressable(entry: _BadObject) -> bool:
 
 def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
     """One problem per place; what lies inside another bad value is replaced together with it."""
+    problems = [problem for problem in problems if not problem.no_command]
     kept: dict[tuple[str | int, ...], Problem] = {}
     for problem in sorted(problems, key=lambda problem: len(problem.path)):
         if problem.path and not any(problem.path[:n] in kept for n in range(len(problem.path) + 1)):
@@ -115,7 +122,8 @@ def _command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Pat
     if not problems:
         return None
     in_list = any(isinstance(part, int) for problem in problems for part in problem.path)
-    merges = all(_is_plain(problem) for problem in problems)
+    # kubectl reads a JSON patch as YAML, in which 5, 1h and "1h" are all values. It takes a merge patch as the JSON that it is.
+    merges = all(_is_plain(problem) and not _is_either(problem) for problem in problems)
     if not merges and not in_list and any(_SURROGATE.search(_json(pointer(problem.path))) for problem in problems):
         merges = not any(problem.value.startswith("{") for problem in problems)  # kubectl takes this one as it is
     payload = _merge_patch(problems, values) if merges else _json_patch(entry, problems, values)
@@ -144,20 +152,26 @@ def _is_plain(problem: Problem) -> bool:
 def _variable(problem: Problem, name: str) -> str:
     """The JSON text of a new value: a shell variable, in quotes where only text can be right."""
     message = " ".join(_NOT_IN_QUOTES.sub("", problem.expected)[:_MESSAGE].split()) or "a valid value"
-    types = problem.expected_types or _types_in(problem.expected)
-    if "string" not in types:
+    if "string" not in _types(problem):
         return f"{_MARK}{name}:?{message}{_MARK}"
-    if len(types) > 1:
+    if _is_either(problem):
         # As JSON, since a number must stay one. What the shell prints of this is VALUE=\"text\", which can be typed like that.
         return rf"{_MARK}{name}:?{message}: {name}=5 or {name}=\\\"text\\\"{_MARK}"
     return f'"{_MARK}{name}:?{message}{_MARK}"'
 
 
-def _types_in(expected: str) -> tuple[JsonType, ...]:
-    """Guess from the words of a program's own check whether it wants a text, something else, or either."""
-    if _NO_TEXT.fullmatch(expected):
+def _types(problem: Problem) -> tuple[JsonType, ...]:
+    """The types that a problem expects; without any, a guess from the words of a program's own check."""
+    if problem.expected_types:
+        return problem.expected_types
+    if _NO_TEXT.fullmatch(problem.expected):
         return ("number",)
-    return ("string", "number") if not expected or _PERHAPS_NO_TEXT.search(expected) else ("string",)
+    return ("string", "number") if not problem.expected or _PERHAPS_NO_TEXT.search(problem.expected) else ("string",)
+
+
+def _is_either(problem: Problem) -> bool:
+    """True when a text may be right, and something else too."""
+    return "string" in _types(problem) and len(_types(problem)) > 1
 
 
 def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, str]) -> str:
@@ -187,7 +201,7 @@ def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[
         in_list = any(isinstance(part, int) for part in problem.path)
         if problem.value and _survives(problem.value):
             tests[where] = problem.value
-        elif problem.value or in_list or entry.resource.sensitive:
+        elif not _is_plain(problem) and (problem.value or in_list or entry.resource.sensitive):
             if not entry.resource_version:
                 return None
             tests["/metadata/resourceVersion"] = _json(entry.resource_version)

@@ -86,6 +86,7 @@ class Problem:
         expected_is_constant: `expected` is the same for every object, so a sensitive one may show it, too.
         expected_types: the JSON types that a right value can have, such as `("integer",)`; empty when they are not known.
             With `("string",)` the fix command puts the new value into quotes.
+        no_command: why a new value at this path is not the fix, if it is not; no command changes the field then.
 
     Raises:
         TypeError: the path is one string, or has something else than strings and integers in it.
@@ -98,12 +99,13 @@ class Problem:
     expected: str = field(default="", converter=_short_reason)
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
+    no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
 
     def __getstate__(self) -> Mapping[str, object]:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        for name, value in {"expected_types": (), **state}.items():  # a pickle of an earlier release has no types
+        for name, value in {"expected_types": (), "no_command": "", **state}.items():  # an earlier release had neither
             object.__setattr__(self, name, value)
 
     @property
@@ -120,11 +122,13 @@ class Problem:
 _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")
 
 
-def path_text(path: Path) -> str:
-    """The text form of a path; names that are not plain stand in brackets, as JSON."""
+def path_text(path: Iterable[str | int | None]) -> str:
+    """The text form of a path; names that are not plain stand in brackets, as JSON, and None is `[*]`."""
     text = ""
     for part in path:
-        if isinstance(part, int):
+        if part is None:
+            text += "[*]"
+        elif isinstance(part, int):
             text += f"[{part}]"
         elif _PLAIN_NAME.fullmatch(part):
             text += f".{part}" if text else part

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from functools import partial
 
 from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.codec.fields import Projection
@@ -39,7 +40,7 @@ class Validator:
         if decode is not None:
             _refuse_coroutine_function(decode, "decode")
         fields = [check for check in self._checks if isinstance(check, FieldCheck)]
-        compiled = [check for check in fields if all(map(_can_be_compiled, check.steps))]
+        compiled = [check for check in fields if not check.required and all(map(_can_be_compiled, check.steps))]
         self._projection = Projection((check.steps, check.judge) for check in compiled) if compiled else None
         self.misspelt = MisspeltPaths(fields)
         self.refusals: Counter[str] = Counter()
@@ -66,7 +67,7 @@ class Validator:
                 raise
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
-                _merge(problems, decode_errors.problems_of(error, obj.raw))
+                _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, self.decode, obj)))
             else:
                 if isinstance(value, Coroutine):
                     value.close()
@@ -75,6 +76,10 @@ class Validator:
                     self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         return value, _bounded(problems) if problems else problems
+
+
+def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: bytes) -> object:
+    return decode(KubeObject(raw, obj.name, obj.namespace, obj.uid, obj.resource_version))
 
 
 def _can_be_compiled(step: str | None) -> bool:

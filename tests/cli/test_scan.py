@@ -440,3 +440,32 @@ def test_impossible_request_timeout(given: str, capsys: pytest.CaptureFixture[st
     with pytest.raises(SystemExit, match="2"):
         parse(["scan", "nodepools", "--request-timeout", given])
     assert "such as 300 or 5m" in capsys.readouterr().err
+
+
+async def test_allow(server: FakeApiServer, cli: Cli) -> None:
+    """When words are allowed after a check, that check alone should accept them."""
+    for name, timeout in {"never": "Never", "comma": "a,b", "bad": "never"}.items():
+        server.create(NODEPOOLS, pool(name, timeout))
+    words = ["--check", "enum:metadata.name", "--allow", "never,comma", "--allow", "bad", *CHECK]
+    found = await cli("scan", "nodepools", "--all", *words, "--allow", r"Never,a\,b", "-o", "json")
+    assert [(bad["name"], len(bad["problems"])) for bad in found.json["bad"]] == [("bad", 1)]
+    assert "behind the --check" in (await cli("scan", "nodepools", "--allow", "Never", *CHECK)).error
+    assert "--allow A,B" in (await cli("scan", "nodepools", "--check", "enum:spec.mode")).error
+
+
+async def test_what_a_schema_leaves_open(server: FakeApiServer, cli: Cli) -> None:
+    """When the schema finds nothing, it should name the fields that the schema cannot judge, and the ways to do so."""
+    server.create(CRDS, CRD)
+    server.create(NODEPOOLS, pool("bad", "1"))
+    found = await cli("scan", "nodepools", "-A", "--crd-schema")
+    assert found.code == 0
+    assert "at spec.nodeDrainTimeout, so these were not judged" in found.err
+    assert "with --error, or a stricter CRD with --crd-file" in found.err
+
+
+async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServer, cli: Cli) -> None:
+    """When a size is bad, the line above the commands should suggest no value, and name the variables that they have."""
+    server.create(NODEPOOLS, pool("bad") | {"spec": {"sizes": ["10GB", "1TB"]}})
+    found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
+    assert "in front, as in VALUE1=...; VALUE2=...; and run:" in found.out
+    assert "10Gi for bytes" in found.out

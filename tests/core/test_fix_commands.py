@@ -205,7 +205,7 @@ def test_what_lies_inside_a_replaced_value_is_not_patched_as_well():
     """When a value is replaced as a whole, there should be no patch for a field inside it."""
     (command,) = entry(
         Problem(("spec", "a", "b"), "1", "no"),
-        Problem(("spec", "a"), '"x"', "no"),
+        Problem(("spec", "a"), '"x"', "no", "an object"),
         Problem(("spec", "a"), '"x"', "again"),
     ).fix_commands()
     assert payload(command) == {"spec": {"a": ANY}}
@@ -389,4 +389,12 @@ def at(tree: object, path: FieldPath) -> object:
 def test_the_expected_types_decide_about_quotes(expected: str, types, sent: object):
     """When a problem has expected types, they should decide whether the value is quoted, whatever its words are."""
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
-    assert json.loads(patches.fill(shlex.split(command)[-1], "3")) == {"spec": {"size": sent}}
+    assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
+    assert ("--type=json" in command) is (len(types) > 1)  # in which kubectl takes a text without quotes
+
+
+def test_a_problem_that_no_value_fixes():
+    """When a problem says that no command fits, the command should leave its field alone, and a remark say why."""
+    bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
+    assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]
+    assert fix_commands.gap(bad) == "no fix command for spec: it is a list"

@@ -31,7 +31,9 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
     raw = f'{{"metadata":{{"name":"a"}},"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.MsgspecError) as caught:
         msgspec.json.decode(raw, type=Widget)
-    return [(p.path_text, p.value, p.expected) for p in problems_of(caught.value, raw)]
+    return [
+        (p.path_text, p.value, p.expected) for p in problems_of(caught.value, raw, msgspec.json.Decoder(Widget).decode)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -46,7 +48,9 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
         ('{"groups":[{"name":"g0"}]}', "spec.groups[0].tenant", "", ""),
         ('{"limits":{"a":"1","b.c/d":2}}', 'spec.limits["b.c/d"]', "2", "str"),
         ('{"limits":{"only":null}}', "spec.limits.only", "null", "str"),
-        ('{"limits":{"a":1,"b":2}}', "spec.limits", '{"a":1,"b":2}', "str"),
+        ('{"limits":{"a":1,"b":2}}', "spec.limits.a", "1", "str"),
+        ('{"limits":{"a":"1","b":"2","c":3,"d":"4","e":5}}', "spec.limits.c", "3", "str"),
+        ('{"nested":{"a":[{"x":1}],"b":[{"x":1,"y":"2"}],"c":[{"x":"3"}]}}', "spec.nested.b[0].y", '"2"', "int"),
         ('{"nested":{"a":[{"x":1}],"b":[{"x":1},{"y":"2"}]}}', "spec.nested.b[1].y", '"2"', "int"),
         ("7", "spec", "7", "object"),
     ],
@@ -176,3 +180,30 @@ class Liar(Exception):
 def test_any_other_exception_is_one_problem_without_a_path(error, reason):
     (problem,) = problems_of(error, RAW)
     assert (problem.path, problem.value, problem.reason) == ((), "", reason)
+
+
+class Range(msgspec.Struct):
+    low: int = 0
+    high: int = 9
+
+    def __post_init__(self) -> None:
+        if self.low > self.high:
+            raise ValueError("low is above high")
+
+
+@pytest.mark.parametrize(
+    ("spec", "wanted", "why"),
+    [
+        ('{"low":5,"high":1}', Range, "which value"),
+        ('{"a":1,"b":2}', dict[str, str], "which value"),
+        ('{"1":"a","x":"b"}', dict[int, str], "a key"),
+    ],
+)
+def test_no_command_for_a_whole_that_has_good_values(spec, wanted, why):
+    """When it is not known which value of an object is refused, or a key is, no command should replace the object."""
+    raw = f'{{"spec":{spec}}}'.encode()
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(raw, type=msgspec.defstruct("Holder", [("spec", wanted)]))
+    (problem,) = problems_of(caught.value, raw)
+    assert problem.path == ("spec",)
+    assert why in problem.no_command

@@ -14,6 +14,7 @@ from kubernetes_asyncio.client import ApiException
 from informer import ApiListerWatcher, Resource, scan
 from informer.cli.checks import parse_check
 from informer.cli.main import main
+from informer.cli.parser import parse
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.test_schema_real import create_dry
 
@@ -31,6 +32,11 @@ SCHEMA: dict[str, Any] = {
         "many": {"type": "array", "items": TEXT},
         "percent": {"x-kubernetes-int-or-string": True},
         "groups": {"type": "array", "maxItems": 50, "items": {"type": "object", "properties": {"timeout": TEXT}}},
+        "after": TEXT,
+        "mode": TEXT,
+        "key": TEXT,
+        "count": {"type": "integer"},
+        "owner": {"type": "object", "properties": {"name": TEXT}},
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
     },
 }
@@ -47,7 +53,25 @@ CHECKS = [
     "duration:spec.groups[*].timeout",
     "duration:spec.free.timeout",
     "duration:spec.many[*]",
+    "duration:spec.after --allow Never",
+    "enum:spec.mode --allow Fast,it's",
+    "base64:spec.key",
+    "uint16:spec.count",
+    "required:spec.owner.name",
 ]
+# Where the schema says nothing, so that only a policy can have rules: the check, a good value and a bad one.
+UNDECLARED: list[tuple[str, Any, Any]] = [
+    ("string:spec.free.a", "1", 1),
+    ("integer:spec.free.b", 1, "1"),
+    ("int32:spec.free.c --allow auto", "auto", 2**31),
+    ("number:spec.free.d", 0.5, "1"),
+    ("boolean:spec.free.e", False, "false"),
+    ("array:spec.free.f", [], {}),
+    ("object:spec.free.g", {}, []),
+    ("string:spec.free.h[*][*].i[*]", [{"k": {"i": ["a"]}}], [{"k": {"i": {"l": 1}}}]),
+    ("required:spec.free.j[*].k", [{"k": 1}], [{"k": 1}, {}]),
+]
+LOOSE = [check for check, _, _ in UNDECLARED]
 DURATIONS = ["10m", "1h30m", "-1.5h", "0", "+0", ".5s", "1.s", "5us", "5\u00b5s", "5\u03bcs", "2562047h47m16s"]
 NO_DURATIONS = ["1", "", "1 m", "m", "1d", ".s", "1h ", "10m\n", "2562048h", "\u0661s", "0x1s", "-"]
 SPECS: list[tuple[dict[str, Any], bool]] = [
@@ -69,6 +93,11 @@ SPECS: list[tuple[dict[str, Any], bool]] = [
     ({"percent": 2**31}, False),
     ({"groups": [{"timeout": "1m"}, {}]}, True),
     ({"groups": [{"timeout": "1m"}, {"timeout": "1"}]}, False),
+    ({"after": "Never", "mode": "it's", "key": "Ym\nFyYQ==\n", "count": 65535, "owner": {"name": ""}}, True),
+    *[
+        (spec, False)
+        for spec in ({"after": "never"}, {"mode": "Slow"}, {"key": "bar1bar"}, {"count": -1}, {"owner": {}})
+    ],
 ]
 
 
@@ -77,7 +106,8 @@ def printed(capsys: pytest.CaptureFixture[str]) -> Any:
     async def run(cluster: Cluster, resource: Resource, *checks: str) -> str:
         await cluster.discovered(resource)
         arguments = ["scan", str(resource), "--kubeconfig", str(cluster.kubeconfig), "--print-rules"]
-        code = await asyncio.to_thread(main, [*arguments, *(word for check in checks for word in ("--check", check))])
+        words = [word for check in checks for word in ("--check", *check.split(" "))]
+        code = await asyncio.to_thread(main, [*arguments, *words])
         found = capsys.readouterr()
         assert code == 0, found.err
         return found.out
@@ -114,7 +144,8 @@ def found_bad(spec: Any) -> bool:
     from informer import KubeObject
 
     obj = KubeObject.parse(json.dumps({"metadata": {"name": "a"}, "spec": spec}).encode())
-    return any(list(parse_check(text).check(obj)) for text in CHECKS)
+    options = parse(["scan", "widgets", *(word for check in CHECKS + LOOSE for word in ("--check", *check.split(" ")))])
+    return any(list(one.check(obj)) for one in options.check)
 
 
 async def agrees_with_checks(cluster: Cluster, resource: Resource, specs: list[tuple[dict[str, Any], bool]]) -> None:
@@ -145,7 +176,10 @@ async def test_the_policy_refuses_what_checks_find(core: Cluster, printed: Any) 
         ({"free": {"timeout": 1}}, False),
         ({"many": ["1m", "1"]}, False),
     ]
-    async with policy_applied(core, await printed(core, resource, *CHECKS)):
+    for check, good, bad in UNDECLARED:
+        name = check.partition("spec.free.")[2][0]
+        more += [({"free": {name: good}}, True), ({"free": {name: bad}}, False)]
+    async with policy_applied(core, await printed(core, resource, *CHECKS, *LOOSE)):
         await agrees_with_checks(core, resource, [*SPECS, *more])
 
 
@@ -201,9 +235,11 @@ async def test_the_policy_lets_unchanged_values_pass(core: Cluster, printed: Any
     """
     resource = await core.widgets(schema=SCHEMA)
     namespace = await core.namespace()
-    spec = {"drainTimeout": "1", "groups": [{"timeout": "1"}]}
+    spec = {"drainTimeout": "1", "groups": [{"timeout": "1"}], "owner": {}}
     await core.create(resource, {"metadata": {"name": "old", "namespace": namespace}, "spec": spec})
-    rules = await printed(core, resource, "duration:spec.drainTimeout", "duration:spec.groups[*].timeout")
+    rules = await printed(
+        core, resource, "duration:spec.drainTimeout", "duration:spec.groups[*].timeout", "required:spec.owner.name"
+    )
 
     async def edit(patch: dict[str, Any]) -> None:
         await core.patch(resource, "old", patch, namespace=namespace)

@@ -1,0 +1,97 @@
+"""`checks.of_type`: a field has the JSON type that a typed decoder needs there."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Literal, TypeAlias
+
+from informer.checks import formats
+from informer.checks.field_checks import FieldCheck, as_words
+from informer.codec.fields import Rule
+from informer.core.problems import JsonType
+
+TypeName: TypeAlias = Literal[
+    "string", "integer", "number", "boolean", "array", "object", "base64", "enum",
+    "int8", "int16", "int32", "uint8", "uint16", "uint32", "uint64",
+]  # fmt: skip
+
+RANGES: Mapping[str, range] = {
+    "integer": range(-(1 << 63), 1 << 63),
+    **{f"int{bits}": range(-(1 << bits - 1), 1 << bits - 1) for bits in (8, 16, 32)},
+    **{f"uint{bits}": range(1 << bits) for bits in (8, 16, 32, 64)},
+}
+_PLAIN: Mapping[JsonType, str] = {
+    "string": "a string",
+    "number": "a number",
+    "boolean": "a boolean",
+    "array": "a list",
+    "object": "an object",
+}
+_INTEGER = re.compile(rb"-?[0-9]+")
+_BASE64 = re.compile(r"[A-Za-z0-9+/]*={0,2}")
+_LISTED = 10
+
+
+def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
+    """The field is of a type, as Go's decoder takes it: `"5"` is no integer, and neither is `5.5`.
+
+    Args:
+        path: see `FieldCheck`.
+        name: `string`, `integer` (64 bits), `number`, `boolean`, `array` or `object`; one of Go's narrower integers, such as
+            `int32` or `uint16`; `base64`, as for `[]byte`; or `enum`, which is nothing but the words of `allow`.
+        nullable: whether null is as good as absent.
+        allow: strings that are accepted as well.
+
+    Raises:
+        ValueError: there is no such type, or an `enum` has no words.
+    """
+    words = as_words(allow)
+    rule: Rule
+    json_type: JsonType
+    if name in RANGES:
+        limits = RANGES[name]
+        expected = "an integer" if name == "integer" else f"an integer from {limits.start} to {limits.stop - 1}"
+        rule, json_type = partial(_integer_rule, name), "integer"
+    elif name == "base64":
+        rule, expected, json_type = _base64_rule, "a string in base64", "string"
+    elif name == "enum":
+        if not words:
+            raise ValueError(f"the enum at {path} needs its words: allow=['A', 'B'], or --allow A,B after the --check")
+        rule, json_type = _no_word_rule, "string"
+        expected = f"one of {', '.join(map(json.dumps, words[:_LISTED]))}{', ...' * (len(words) > _LISTED)}"
+        return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,), allow=words)
+    else:
+        plain = next((one for one in _PLAIN if one == name), None)
+        if plain is None:
+            raise ValueError(f"{name!r} is no type; types are {', '.join([*_PLAIN, *RANGES])}, base64, enum")
+        rule, json_type = partial(_plain_rule, _PLAIN[plain]), plain
+        expected = "true or false" if plain == "boolean" else _PLAIN[plain]
+    return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,)).allowing(words)
+
+
+def _plain_rule(wanted: str, raw: bytes) -> str | None:
+    found = formats.json_type(raw)
+    return None if found == wanted else f"{found}, not {wanted}"
+
+
+def _integer_rule(name: str, raw: bytes) -> str | None:
+    if (found := formats.json_type(raw)) != "a number":
+        return f"{found}, not an integer"
+    if not _INTEGER.fullmatch(raw):
+        return "not a whole number"
+    fits = len(raw) <= 21 and int(raw) in RANGES[name]
+    return None if fits else f"does not fit into {'int64' if name == 'integer' else name}"
+
+
+def _base64_rule(raw: bytes) -> str | None:
+    """As Go's `base64.StdEncoding`, which needs the padding and skips line breaks."""
+    text, wrong_type = formats.string_of(raw)
+    text = text.replace("\n", "").replace("\r", "")
+    return wrong_type or (None if len(text) % 4 == 0 and _BASE64.fullmatch(text) else "not base64")
+
+
+def _no_word_rule(raw: bytes) -> str | None:
+    return formats.string_of(raw)[1] or "not one of the allowed values"

@@ -1,0 +1,96 @@
+"""`checks.of_type`, `allow=`, and paths that leave out a list."""
+
+from __future__ import annotations
+
+import json
+import pickle
+
+import pytest
+
+from informer import KubeObject, checks
+from informer.degraded.validator import Validator
+
+
+def problems(check: checks.FieldCheck, spec: object) -> list:
+    obj = KubeObject(json.dumps({"metadata": {"name": "a"}, "spec": spec}).encode(), "a")
+    return list(Validator([check], None)(obj)[1])
+
+
+@pytest.mark.parametrize(
+    ("name", "good", "bad"),
+    [
+        ("string", ["", "5"], [5, True, {}, []]),
+        ("integer", [0, -(2**63), 2**63 - 1], ["5", 5.5, 2**63, 10**400, True]),
+        ("int32", [-(2**31), 2**31 - 1], [2**31, -(2**31) - 1, "1"]),
+        ("uint16", [0, 65535], [-1, 65536]),
+        ("number", [1, 0.5], ["1", False]),
+        ("boolean", [True, False], ["true", 0]),
+        ("array", [[], [1]], [{}, "[]"]),
+        ("object", [{}, {"a": 1}], [[], "{}"]),
+        (
+            "base64",
+            ["", "YmFy", "YQ==", "YWI=", "Ym\r\nFy\n"],
+            ["bar1bar", "YQ", "Y===", "YQ==YQ==", "Ym-_", "Ym Fy", 5],
+        ),
+    ],
+)
+def test_types(name, good, bad):
+    """When a field must have a type, it should take what Go's decoder takes for it, and null."""
+    check = checks.of_type("spec.a[*]", name)
+    assert problems(check, {"a": [*good, None]}) == []
+    assert [one.path[-1] for one in problems(check, {"a": bad})] == [*range(len(bad))]
+
+
+@pytest.mark.parametrize(
+    ("check", "types"),
+    [
+        (checks.duration("spec.a", allow=["Never"]), ("string",)),
+        (checks.quantity("spec.a", allow=["Never"]), ("string",)),
+        (checks.timestamp("spec.a", allow=["Never"]), ("string",)),
+        (checks.of_type("spec.a", "int32", allow=["Never"]), ("integer", "string")),
+        (checks.of_type("spec.a", "enum", allow=["Always", "Never"]), ("string",)),
+    ],
+)
+def test_allowed_words(check, types):
+    """When a word is allowed, it should pass in that spelling alone, and be named among what is expected."""
+    assert problems(check, {"a": "Never"}) == []
+    (problem,) = problems(pickle.loads(pickle.dumps(check)), {"a": "never"})
+    assert '"Never"' in problem.expected
+    assert problem.expected_types == types
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "says"),
+    [
+        ({"name": "str"}, ValueError, "types are string, "),
+        ({"name": "enum"}, ValueError, "needs its words"),
+        ({"name": "enum", "allow": "Never"}, TypeError, r"allow=\['Never'\]"),
+        ({"name": "enum", "allow": [1]}, TypeError, "list of strings"),
+    ],
+)
+def test_wrong_arguments(arguments, error, says):
+    """When a check cannot work, the error should say what to write."""
+    with pytest.raises(error, match=says):
+        checks.of_type("spec.a", **arguments)
+
+
+def test_a_required_field():
+    """When a field is required, it should be missed in each parent that is there, and in no other."""
+    check = checks.FieldCheck("spec.a[*].b", lambda _: None, "a value", required=True)
+    assert [one.path for one in problems(check, {"a": [{"b": 1}, {}, None]})] == [("spec", "a", 1, "b")]
+    assert problems(check, {}) == []
+
+
+@pytest.mark.parametrize(
+    ("claims", "meant"),
+    [
+        ([{"disks": {"size": "1Gi"}}], "spec.claims[*].disks.size"),
+        ([{"disks": [{"size": "1Gi"}]}], "spec.claims[*].disks[*].size"),
+        ([], "spec.claims[*].disks.size"),
+        (["1Gi"], ""),
+    ],
+)
+def test_a_path_without_its_lists(claims, meant):
+    """When a path goes through a list of objects, it should suggest the path with [*], and no command that replaces the list."""
+    (problem,) = problems(checks.quantity("spec.claims.disks.size"), {"claims": claims})
+    assert problem.no_command.rpartition(" ")[2] == meant
