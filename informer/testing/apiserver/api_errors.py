@@ -144,6 +144,7 @@ def null_object(resource: Resource, name: str, kind: str, field: str) -> StatusE
 
 
 _FAULTS = {
+    "Duplicate value": "FieldValueDuplicate",
     "Forbidden": "FieldValueForbidden",
     "Required value": "FieldValueRequired",
     "Too long": "FieldValueTooLong",

@@ -134,6 +134,19 @@ def _validate_event(event: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         yield "involvedObject.namespace", f'"{about}": does not match event.namespace'
 
 
+def duplicate_ports(value: Any, path: str = "") -> Iterable[tuple[str, str]]:
+    """Yield field path and name of each port that has the name of an earlier one in its list."""
+    if isinstance(value, dict):
+        for name, part in value.items():
+            yield from duplicate_ports(part, f"{path}.{name}" if path else name)
+    elif isinstance(value, list):
+        names = [item.get("name") if isinstance(item, dict) else None for item in value]
+        for index, (item, name) in enumerate(zip(value, names, strict=True)):
+            if path.endswith(".ports") and name and name in names[:index]:
+                yield f"{path}[{index}].name", name
+            yield from duplicate_ports(item, f"{path}[{index}]")
+
+
 _POD_FIELDS: Final = frozenset(
     {
         "spec.nodeName",

@@ -53,12 +53,14 @@ _LIST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "initContainers": ("name",),
     "ownerReferences": ("uid",),
     "podIPs": ("ip",),
+    "ports": ("containerPort", "port", "protocol"),  # a container has the first, a Service the second
     "secrets": ("name",),
     "topologySpreadConstraints": ("topologyKey", "whenUnsatisfiable"),
     "volumeDevices": ("devicePath",),
     "volumeMounts": ("mountPath",),
     "volumes": ("name",),
 }
+_KEY_DEFAULTS: Final = {"protocol": "TCP"}
 _ATOMIC: Final = frozenset({"selector", "nodeSelector", "ownerReferences", "involvedObject", "related", "roleRef"})
 
 
@@ -143,7 +145,7 @@ class Ownership:
         own = _in_scope({path for path, _ in _fields(config, built_in=self.built_in, maps=False)}, manager)
         earlier = self._sets.get(manager, set())
         self._sets[manager] = own
-        merged: Object = copy(_merge(live, config, "", typed=self.built_in))
+        merged: Object = copy(_merge(live, config, (), typed=self.built_in))
         for path in sorted(earlier.difference(*self._sets.values()), key=len, reverse=True):
             _remove(merged, path, typed=self.built_in or path[0] == "f:metadata")
         if not self.built_in:
@@ -215,7 +217,7 @@ def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[
             yield path, _CONTAINER
         for inner, part in value.items():
             yield from _walk(part, (*path, f"f:{inner}"), typed=typed, maps=maps)
-    elif typed and isinstance(value, list) and name in _LIST_KEYS:
+    elif typed and isinstance(value, list) and _has_keys(path):
         if maps:
             yield path, _CONTAINER
         for item in value:
@@ -230,24 +232,32 @@ def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[
         yield path, value
 
 
+def _has_keys(path: Path) -> bool:
+    return path[-1][2:] in _LIST_KEYS and path != ("f:ports",)  # those of an EndpointSlice are atomic
+
+
 def _element(name: str, item: Any) -> str:
     if keys := _LIST_KEYS[name]:
-        return "k:" + encode({key: item.get(key) for key in sorted(keys)}).decode()
+        item = _KEY_DEFAULTS | item
+        return "k:" + encode({key: item.get(key) for key in sorted(keys) if key in item or name != "ports"}).decode()
     return "v:" + encode(item).decode()
 
 
-def _merge(live: Any, config: Any, name: str, *, typed: bool) -> Any:
+def _merge(live: Any, config: Any, path: Path, *, typed: bool) -> Any:
+    name = path[-1][2:] if path else ""
     if isinstance(live, dict) and isinstance(config, dict) and not (typed and name in _ATOMIC):
         merged = dict(live)
         for inner, value in config.items():
             below = typed or inner == "metadata"
-            merged[inner] = _merge(live.get(inner), value, inner, typed=below) if inner in live else value
+            merged[inner] = (
+                _merge(live.get(inner), value, (*path, f"f:{inner}"), typed=below) if inner in live else value
+            )
         return merged
-    if typed and isinstance(live, list) and isinstance(config, list) and name in _LIST_KEYS:
+    if typed and isinstance(live, list) and isinstance(config, list) and _has_keys(path):
         items = {_element(name, item): item for item in live}
         for item in config:
             place = _element(name, item)
-            items[place] = _merge(items.get(place), item, "", typed=True) if name not in _ATOMIC else item
+            items[place] = _merge(items.get(place), item, (*path, "k:"), typed=True) if name not in _ATOMIC else item
         return list(items.values())
     return config
 
@@ -287,7 +297,7 @@ def _matches(item: Any, element: str) -> bool:
     wanted = json.loads(element[2:])
     if element.startswith("v:"):
         return bool(item == wanted)
-    return isinstance(item, dict) and all(item.get(key) == value for key, value in wanted.items())
+    return isinstance(item, dict) and all((_KEY_DEFAULTS | item).get(key) == value for key, value in wanted.items())
 
 
 def _same(one: Any, other: Any) -> bool:

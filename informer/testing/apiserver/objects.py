@@ -18,7 +18,7 @@ from attrs import Factory, define, field, frozen
 from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, encoding, metadata, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
-from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in
+from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports
 from informer.testing.apiserver.history import History, Key, Stored, Table
 from informer.testing.apiserver.managed_fields import BEFORE_FIRST_APPLY, Conflict, Manager, Ownership
 from informer.testing.apiserver.requests import RecordedRequest
@@ -499,6 +499,10 @@ class Objects:
         # What a test has stored stays writable: only new errors count.
         known = _metadata_errors(served, old_meta, options)
         causes = [cause for cause in _metadata_errors(served, new["metadata"], options) if cause not in known]
+        if served.built_in and not options.direct and not options.subresource:
+            causes += [
+                (path, "Duplicate value", f'"{port}"') for path, port in duplicate_ports(new.get("spec"), "spec")
+            ]
         found = [*(served.built_in.validate(new) if served.built_in else ())]
         found += served.validate(new) if served.validate else ()
         if faults := causes + [(path, "Invalid value", text) for path, text in found]:
