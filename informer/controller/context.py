@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from informer.controller.failures import RetryError, TerminalError
@@ -87,6 +87,7 @@ class Context:
         owned: bool = True,
         adopt: bool | None = None,
         shared: bool = False,
+        take_fields_of: Iterable[str] = (),
     ) -> KubeObject:
         """Create an object or bring it to this state (server-side apply); nothing is sent while these fields are unchanged.
 
@@ -99,15 +100,17 @@ class Context:
                 default it is taken over with a warning.
             shared: The body is only this run's object's share of the fields, and the object is not owned. A body with nothing
                 but a name takes the share back, and creates nothing.
+            take_fields_of: Field managers, such as that of an earlier operator, whose fields first become ours. Those that
+                are not in the body are then removed. Their finalizers stay.
 
         Raises:
             ApiError: The server refused, or did not answer in time; 409 if the object was replaced or its owner was deleted.
             NotLeaderError: The lease is lost, or may be.
             ValueError: It has no name or namespace, belongs to another controller, is not to be adopted, or cannot have this
-                owner, which is in another namespace.
+                owner, which is in another namespace; or a share is to take fields.
             RetryError: It belongs to an object that had this one's name before, and is about to be deleted with it.
         """
-        call = Apply(self._run, resource, body, owned=owned, adopt=adopt, shared=shared)
+        call = Apply(self._run, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of)
         found = await self._run.perform(call.key, call.apply)
         self.applied[resource, call.key] = (call.digest, found.resource_version)
         return found
@@ -170,9 +173,9 @@ class Context:
 
     # ------------------------------------------------------------------ for the controller
 
-    async def set_finalizer(self, name: str, *, present: bool) -> KubeObject:
-        """Add a finalizer to this run's object or remove it. Those of others stay, or it is a conflict."""
-        return await self._run.perform(self.key, lambda: self._patcher.set_finalizer(name, present=present))
+    async def set_finalizer(self, name: str, *, present: bool, formerly: Collection[str] = ()) -> KubeObject:
+        """Add a finalizer to this run's object or remove it, and remove its former names. Others stay, or it is a conflict."""
+        return await self._run.perform(self.key, lambda: self._patcher.set_finalizer(name, formerly, present=present))
 
     async def finish_writes(self) -> None:
         """Wait for the writes that go on after the run was cancelled."""

@@ -19,6 +19,7 @@ from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, is_gone
 from informer.controller.gate import Gate, HeldKeys
+from informer.controller.names import name_set
 from informer.controller.reporting import Reporter
 from informer.controller.run import Run
 from informer.controller.triggers import BACKGROUND, Triggers, require_all_objects
@@ -26,7 +27,7 @@ from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.history import History, RateLimit
 from informer.controller.writes.owner_references import set_deferred_owners
-from informer.controller.writes.run_writer import RunWriter
+from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, RunWriter
 from informer.controller.writes.writer import Writer
 from informer.core._aio import TimeSlice
 from informer.core.errors import (
@@ -81,6 +82,7 @@ class Controller:
         self._backoff = backoff
         self._metrics = metrics
         self._finalizer = ""
+        self._formerly: frozenset[str] = frozenset()
         self._finalize: Finalize | None = None
         self._queue: WorkQueue[str] | None = None
         self._closing = False
@@ -131,7 +133,9 @@ class Controller:
         self._triggers.listen(informer, keys, changed)
         return self
 
-    def finalizer(self, name: str, finalize: Finalize, /, *, unselected: bool = False) -> Self:
+    def finalizer(
+        self, name: str, finalize: Finalize, /, *, unselected: bool = False, formerly: Iterable[str] = ()
+    ) -> Self:
         """Call `finalize` before an object is deleted, until it returns None or `Requeue.DONE`; then the object goes.
 
         The finalizer is added before the first `reconcile` of an object. `finalize` is also called for objects that cannot be
@@ -142,16 +146,21 @@ class Controller:
             finalize: Called as `reconcile` is.
             unselected: Also for objects that have left the informer's selectors, which would otherwise hang when they are
                 deleted. Not for installations that share the finalizer's name: each would finalize the objects of the others.
+            formerly: Earlier names of this finalizer, such as kopf's. A living object gets `name` in their place; one that is
+                being deleted with any of them reaches `finalize`.
 
         Raises:
-            ValueError: The name has no domain, or there is a finalizer already.
+            ValueError: The name has no domain, a former one is the garbage collector's, or there is a finalizer already.
         """
         if "/" not in name:
             raise ValueError(f"finalizer {name!r} needs a domain, such as example.test/{name}; Kubernetes asks for it")
         if self._finalize is not None:
             raise ValueError(f"controller {self.name} has the finalizer {self._finalizer} already")
-        self._finalizer, self._finalize = name, finalize
-        self._unselected.finalizer, self._unselected.finalizes = name, unselected
+        former = name_set("formerly", formerly) - {name}
+        if reserved := former & {ORPHAN, FOREGROUND}:
+            raise ValueError(f"the finalizer {min(reserved)!r} is the garbage collector's; leave it out of formerly")
+        self._finalizer, self._formerly, self._finalize = name, former, finalize
+        self._unselected.finalizers, self._unselected.finalizes = former | {name}, unselected
         return self
 
     def on_deleted(self, function: Callable[[KubeObject], object], /) -> Self:
@@ -318,16 +327,17 @@ class Controller:
     async def _call(self, obj: KubeObject | QuarantinedObject, context: Context, writes: RunWriter) -> Requeue | None:
         """Call the author's function that an object needs."""
         self._rate_limit.start(obj.key)
-        finalizers = obj.metadata.finalizers
+        has_current = self._finalizer in obj.metadata.finalizers
+        has_former = not self._formerly.isdisjoint(obj.metadata.finalizers)
         if obj.metadata.deletion_timestamp is not None:
-            if self._finalize is None or self._finalizer not in finalizers:
+            if self._finalize is None or not (has_current or has_former):
                 return None
             await set_deferred_owners(writes, finalized=False)
             result = await _result(self._finalize(obj, context), self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
                 try:
-                    await context.set_finalizer(self._finalizer, present=False)
+                    await context.set_finalizer(self._finalizer, present=False, formerly=self._formerly)
                 except ApiError as error:
                     if not is_gone(error):  # else the cache is behind
                         raise
@@ -335,8 +345,8 @@ class Controller:
             return result
         if isinstance(obj, QuarantinedObject):
             return None
-        if self._finalize is not None and self._finalizer not in finalizers:
-            obj = await context.set_finalizer(self._finalizer, present=True)
+        if self._finalize is not None and (has_former or not has_current):
+            obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # the function begins only now
         return await _result(self._reconcile(obj, context), self._reconcile)
 

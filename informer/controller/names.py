@@ -1,8 +1,9 @@
-"""The API server's rules for an operator's name. Checked at the start, since the server would refuse every request later."""
+"""Checks of the names that an author gives. The server would refuse every request later, or match nothing in silence."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 _LABEL = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _SUBDOMAIN = re.compile(rf"{_LABEL}(\.{_LABEL})*")
@@ -24,6 +25,16 @@ def require_field_manager(name: str) -> None:
             "the operator's name is the field manager of its writes, so it must be at most 128 bytes of printable characters,"
             f" not {name!r}; try {_suggest(name)!r}"
         )
+
+
+def name_set(argument: str, names: Iterable[str]) -> frozenset[str]:
+    """Return the names of an argument. Raises TypeError for one string, which would be read as its letters."""
+    if isinstance(names, str):
+        raise TypeError(f"{argument} is a list of names: write {argument}=[{names!r}]")
+    found = frozenset(names)
+    if not all(isinstance(name, str) for name in found):
+        raise TypeError(f"{argument} is a list of names, not {names!r}")
+    return found
 
 
 def _suggest(name: str) -> str:

@@ -41,7 +41,7 @@ class Unselected:
         controller: Its name.
         informer: That of the controller.
         add: Puts a key into the controller's queue.
-        finalizer: Its name; empty while there is none.
+        finalizers: Its name and its former names; empty while there is none.
         finalizes: Such objects are followed and finalized. Otherwise each gets a warning.
         suspects: The uid under each key that the controller has to `read` if its cache does not have it.
     """
@@ -49,7 +49,7 @@ class Unselected:
     controller: str
     informer: SharedInformer[KubeObject]
     add: Callable[[str], None]
-    finalizer: str = ""
+    finalizers: frozenset[str] = frozenset()
     finalizes: bool = False
     suspects: dict[str, str] = field(factory=dict, init=False)
     _finalized: dict[str, str] = field(factory=dict, init=False)
@@ -58,9 +58,9 @@ class Unselected:
     def on_removed(self, change: Removed[Any]) -> None:
         """Note that an object has left the cache. Its last state has the finalizer even if removing that has deleted it."""
         obj = change.object
-        if not (self.finalizer and self.informer.unselected) or self._finalized.pop(obj.key, None) == obj.uid:
+        if not (self.finalizers and self.informer.unselected) or self._finalized.pop(obj.key, None) == obj.uid:
             return
-        if change.final_state_unknown or self.finalizer in obj.metadata.finalizers:
+        if change.final_state_unknown or self.finalizers.intersection(obj.metadata.finalizers):
             self.suspects[obj.key] = obj.uid
 
     def on_finalized(self, obj: KubeObject | QuarantinedObject) -> None:
@@ -88,7 +88,7 @@ class Unselected:
             self.suspects.setdefault(key, uid)
             raise
         obj = next(map(_object, page.items), None)
-        if obj is None or self.finalizer not in obj.metadata.finalizers or not scope.wanted_by:
+        if obj is None or self.finalizers.isdisjoint(obj.metadata.finalizers) or not scope.wanted_by:
             return None
         if not self.finalizes:
             if obj.uid == uid and not scope.selects(namespace, obj.metadata.labels, uid):
@@ -102,8 +102,9 @@ class Unselected:
         return obj
 
     def _warn(self, obj: KubeObject | QuarantinedObject, events: EventRecorder) -> None:
+        finalizer = min(self.finalizers.intersection(obj.metadata.finalizers))
         text = (
-            f"{obj.key} is no longer selected by {self.informer.name}, but still has the finalizer {self.finalizer}."
+            f"{obj.key} is no longer selected by {self.informer.name}, but still has the finalizer {finalizer}."
             " It will hang when it is deleted, unless another installation selects it now."
             " To finalize such objects, pass unselected=True to finalizer()"
         )
@@ -168,7 +169,7 @@ class _Tracker:
 
     def add(self, event: Item[KubeObject] | Withheld, /) -> None:
         key, metadata = event.key, _object(event).metadata
-        if self.owner.finalizer not in metadata.finalizers:
+        if self.owner.finalizers.isdisjoint(metadata.finalizers):
             self.discard(key)
         elif self.scope.cache.state.get(key) is None:
             self._unlisted.discard(key)

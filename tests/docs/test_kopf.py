@@ -1,13 +1,11 @@
-"""kopf runs beside an informer, as its page says, and an operator of it before one of ours; what it leaves behind can be taken off."""
+"""kopf runs beside an informer, as its page says, and an operator of it before one of ours."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 import os
-import shlex
 import signal
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -21,7 +19,7 @@ from kubernetes_asyncio.client import ApiException, CoreV1Api
 from informer import Resource
 from informer.controller import Manager
 from informer.testing import FakeApiServer
-from tests.docs.pages import blocks, program
+from tests.docs.pages import program
 from tests.support import PODS
 
 PAGE = "howto/from-kopf"
@@ -142,9 +140,7 @@ def register_publisher(kopf: Any) -> None:
 
 @pytest.mark.usefixtures("_examples")
 async def test_before_and_after(kopf: Kopf, kubeconfig: Path) -> None:
-    """When an operator moves from kopf to the tutorial's, the ConfigMap should stay as it is, and websites go once kopf's finalizer is
-    off.
-    """
+    """When an operator moves from kopf to the tutorial's, the ConfigMap should stay as it is."""
     register_publisher(kopf.module)
     from tutorial import run  # type: ignore[import-not-found]  # on the path by the fixture
 
@@ -176,33 +172,5 @@ async def test_before_and_after(kopf: Kopf, kubeconfig: Path) -> None:
         (owner,) = kept["metadata"]["ownerReferences"]
         assert owner["uid"] == server.objects(WEBSITES)[0]["metadata"]["uid"]
 
-        server.delete(WEBSITES, "shop", namespace="default")
-        await asyncio.sleep(60)
-        assert finalizers(server) == [KOPFS]
-        assert await patch(api) == 200
-        assert server.objects(WEBSITES) == []  # nothing held it any more
         signal.raise_signal(signal.SIGTERM)
         await running
-
-
-async def patch(api: Any) -> int:
-    """Send what the command of the page sends; the status of the answer."""
-    (command,) = blocks(PAGE, "sh")
-    *words, flag, text = shlex.split(command)
-    assert words == ["kubectl", "patch", "website", "shop", "-n", "default", "--type=json"]
-    assert flag == "-p"
-    path = "/apis/example.test/v1/namespaces/default/websites/shop"
-    headers = {"Content-Type": "application/json-patch+json"}
-    answer = await api.call_api(path, "PATCH", body=json.loads(text), header_params=headers, _preload_content=False)
-    status: int = answer.status
-    return status
-
-
-async def test_another_finalizer_first() -> None:
-    """When the first finalizer is somebody else's, the command should be refused, and take nothing off."""
-    async with FakeApiServer([WEBSITES]) as server, server.api_client() as api:
-        annotations = {"kopf.zalando.org/last-handled-configuration": "{}"}
-        metadata = {"name": "shop", "namespace": "default", "finalizers": ["other.test/x", KOPFS]}
-        server.create(WEBSITES, {"metadata": {**metadata, "annotations": annotations}, "spec": {}})
-        assert await patch(api) == 422
-        assert finalizers(server) == ["other.test/x", KOPFS]

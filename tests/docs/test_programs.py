@@ -38,6 +38,7 @@ ELSEWHERE = {
     "README: main": "tests/test_readme.py",
     "README: print_drain_timeout": "tests/test_readme.py",
     "tutorial: *": "tests/docs/test_tutorial.py",
+    "controller: deploy": "tests/real/test_moving_in_real.py",
     "howto/certificates: renew": "tests/security/renewing.py",
     "howto/from-kopf: seen": "tests/docs/test_kopf.py",
     "testing: test_trouble": "tests/testing/test_pytest_plugin.py",

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import math
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from informer.codec.raw_json import decode_json
 from informer.controller.failures import DeletedError, replaced
-from informer.controller.writes import managed_fields, ownership
-from informer.controller.writes.history import Record
+from informer.controller.names import name_set
+from informer.controller.writes import managed_fields, other_managers, ownership
+from informer.controller.writes.history import Record, Target
 from informer.controller.writes.merge_patch import encode
 from informer.controller.writes.owner_references import (
     Reference,
@@ -55,7 +57,14 @@ class Apply:
         owned: bool,
         adopt: bool | None,
         shared: bool,
+        take_fields_of: Iterable[str] = (),
     ) -> None:
+        self._others = name_set("take_fields_of", take_fields_of)
+        if shared and self._others:
+            raise ValueError(
+                "take_fields_of in a share would remove the other objects' shares. Once all are applied,"
+                " pass it to an apply with owned=False and nothing but the name"
+            )
         metadata = dict(body.get("metadata") or {})
         if not metadata.get("name"):
             raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
@@ -74,12 +83,14 @@ class Apply:
         is_empty = _is_only_a_name(self._body)
         self._withdraws = shared and is_empty
         # A guarded write depends on whose object it is, so it carries the version on which that was decided.
-        self._guarded = self._adds_owner or bool(references_of(body)) or (adopt is False and not is_empty)
+        self._adopts = self._adds_owner or bool(references_of(body)) or (adopt is False and not is_empty)
+        self._guarded = self._adopts or bool(self._others)
+        self._may_mark = adopt is False and not (is_empty or self._adds_owner or self._is_own_object)
         self._preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
         name = run.writer.name
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
         self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
-        self.digest = hash((text, self._adds_owner))
+        self.digest = hash((text, self._adds_owner, self._others))
 
     async def apply(self) -> KubeObject:
         """Bring the object to the state of the body."""
@@ -87,9 +98,10 @@ class Apply:
         if known and self._is_unchanged(known):
             return known
         self._uid = self._uid or (known.uid if known else "")
-        known, conflicts = await self._first_state(known), 0
+        known, conflicts, unasked = await self._first_state(known), 0, False
         while (result := self._result_without_write(known)) is None:
-            unasked = await self._check_ownership(known)
+            # Fields that an earlier attempt has taken make the object look like ours.
+            unasked = await self._check_ownership(known) or (unasked and bool(known and self._others))
             # A finalizer must match the version: its owner is being deleted, so a read would drop the reference.
             exact = self._guarded and (known is None or conflicts < _EXACT_ATTEMPTS or self._run.finalizing)
             known, written = await self._write(known, exact=exact)
@@ -103,6 +115,7 @@ class Apply:
     async def get_or_create(self) -> KubeObject:
         """Return the object that is there, or create it."""
         self._manager, self._preconditions = ownership.creator_name(self._run), {}
+        self._may_mark = False
         self.digest = 0  # a generated body differs each time, and is still the same write
         known, last = self._run.find(self._resource, self.key), self._last()
         if managed_fields.is_partial(known) if known else last:
@@ -114,13 +127,21 @@ class Apply:
 
     # ------------------------------------------------------------------ before the write
 
+    def _target(self) -> Target:
+        return self._resource, self.key, self._manager
+
     def _last(self) -> Record | None:
-        return self._run.history.last((self._resource, self.key, self._manager))
+        return self._run.history.last(self._target())
+
+    def _after_taking(self, known: KubeObject | None) -> list[dict[str, Any]] | None:
+        return other_managers.after_taking(known, self._manager, self._others) if known and self._others else None
 
     async def _first_state(self, known: KubeObject | None) -> KubeObject | None:
         """Return the state to decide on first. The server is asked only where it would not refuse a wrong guess."""
         if known is None and (self._withdraws or self._is_own_object):  # these must not create it
             return await self._read()
+        if whole := await self._read_instead_of_repeating(known):
+            return whole
         if not self._guarded:
             return known
         if self._preconditions:
@@ -129,12 +150,35 @@ class Apply:
             return last.uncached if (last := self._last()) else None
         # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
         only_controller = [one.controller for one in known.metadata.owner_references] == [True]
-        return known if only_controller or managed_fields.entries(known) else await self._read()
+        return known if (only_controller and not self._others) or managed_fields.entries(known) else await self._read()
+
+    async def _read_instead_of_repeating(self, known: KubeObject | None) -> KubeObject | None:
+        """Return the whole object, if its informer keeps too little to show that the last apply still holds.
+
+        An apply would do as well, but a webhook may stamp each one. That change causes the next run, and so on without end.
+        """
+        last = self._last()
+        if last is None or last.digest != self.digest or last.fingerprint is None:
+            return None
+        if known and managed_fields.entries(known) and not managed_fields.is_partial(known):
+            return None
+        caches = self._run.writer.caches(self._resource)
+        if last.uncached and all(informer.selects(last.uncached) is False for informer in caches):
+            return None
+        try:
+            whole = await self._run.writer.read(self._resource, self.key)
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            return None
+        if whole and self._is_unchanged(whole):
+            self._run.history.confirm(self._target(), whole.resource_version)
+        return whole
 
     def _is_unchanged(self, known: KubeObject) -> bool:
         """True when the last apply had this body, and its fields are as it left them."""
         last = self._last()
-        if last is None or (last.digest, last.uid) != (self.digest, known.uid):
+        if last is None or (last.digest, last.uid) != (self.digest, known.uid) or self._after_taking(known):
             return False
         if last.version == known.resource_version:
             return known is not last.uncached  # that is only a guess, and proves no write needless
@@ -159,11 +203,28 @@ class Apply:
         """Raise if the object must be left alone. Returns True for a take-over that the author has not asked for."""
         if known is None or not self._guarded:
             return False
-        wanted, last = await self._wanted_owners(), self._last()
+        last = self._last()
         adopts = await ownership.needs_adoption(
-            self._run, self._resource, known, wanted, adopt=self._adopt, shared=self._shared
+            self._run,
+            self._resource,
+            known,
+            await self._wanted_owners(),
+            adopt=self._adopt,
+            shared=self._shared,
+            takes_fields=self._after_taking(known) is not None,
+            written_before=last is not None and last.uid == known.uid,
         )
-        return adopts and self._adopt is None and not (last and last.uid == known.uid)
+        return adopts and self._adopts and self._adopt is None
+
+    def _needs_mark(self, known: KubeObject | None) -> bool:
+        """True when nothing else would show that the object is ours, once a person has changed its content."""
+        metadata = self._body["metadata"]
+        if not self._may_mark or metadata.get("labels") or metadata.get("annotations"):
+            return False
+        if self._shared:  # a share joins in the mark of an object that was created with one
+            return known is None or ownership.MARK in known.metadata.annotations
+        controller = ownership.controller_of(references_of(self._body))
+        return controller is None or controller["uid"] != self._run.object.uid
 
     async def _wanted_owners(self) -> list[Reference]:
         if self._adds_owner:
@@ -172,7 +233,9 @@ class Apply:
 
     async def _safe_owners(self, wanted: list[Reference], known: KubeObject | None, *, exact: bool) -> list[Reference]:
         others = {one["uid"] for one in references_of(known)} - {one["uid"] for one in wanted}
-        removes = known and any(uid in str(managed_fields.applied(known).get(self._manager)) for uid in others)
+        removes = known and any(
+            uid in str(self._after_taking(known) or managed_fields.applied(known).get(self._manager)) for uid in others
+        )
         keeps = exact and not removes
         return await safe_references(self._run, self._resource, self.key, wanted, known, keeps_owners=keeps)
 
@@ -186,8 +249,10 @@ class Apply:
         wanted = await self._wanted_owners()
         owners = await self._safe_owners(wanted, known, exact=exact)
         try:
-            found = await self._send(known, owners, exact=exact)
+            found = await self._send(await self._take_fields(known), owners, exact=exact)
         except ApiError as error:
+            if error.status == 422 and error.causes and (known or not exact):  # else it was to be created
+                raise await self._explained(error) from None
             if error.status != 409 or error.retry_after or "resourceVersion" in self._preconditions:
                 raise
             present = await self._read()
@@ -196,6 +261,19 @@ class Apply:
             return present, False
         self._remember(known, found, wanted)
         return found, True
+
+    async def _take_fields(self, known: KubeObject | None) -> KubeObject | None:
+        """Make the fields of `take_fields_of` ours. The version is always sent, since `managedFields` are replaced as a whole."""
+        if not (known and (entries := self._after_taking(known))):
+            return known
+        metadata = {"uid": known.uid, "resourceVersion": known.resource_version, "managedFields": entries}
+        return await self._run.patch(self._resource, self.key, {"metadata": metadata})
+
+    async def _explained(self, error: ApiError) -> ApiError:
+        with suppress(ApiError):
+            if present := await self._read():
+                return other_managers.explain(error, present, self._manager, self._body)
+        return error
 
     async def _send(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
         """Apply with `blockOwnerDeletion`, unless the server refuses that to this account, as OpenShift may."""
@@ -226,6 +304,8 @@ class Apply:
             metadata["ownerReferences"] = owners
         elif metadata.get("ownerReferences"):
             del metadata["ownerReferences"]
+        if self._needs_mark(known):
+            metadata["annotations"] = {ownership.MARK: self._run.writer.name}
         if known:
             metadata["uid"] = known.uid
         if exact:
@@ -249,13 +329,16 @@ class Apply:
             managed_fields.fingerprint(after, self._manager, self._body),
             None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
         )
-        target = (resource, self.key, self._manager)
+        target = self._target()
         repeated = history.add(target, record)
         if repeated and repeated.uid != after.uid:
             history.quarrels.append(Quarrel.deleted_again(resource, self.key))
         elif repeated and before:
             body = {**self._body, "metadata": {**self._body["metadata"], "ownerReferences": wanted}}
             history.quarrels += Quarrel.find(resource, body, before, after, "" if self._shared else self._manager)
+            if self._after_taking(before):
+                managers = sorted(self._others.intersection(managed_fields.managers_of(before, ())))
+                history.quarrels.append(Quarrel.taken_again(resource, self.key, managers))
         if references_of(self._body):
             history.add_owners(after)
         if run.finalizing:

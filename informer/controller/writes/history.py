@@ -97,6 +97,12 @@ class History:
             return None
         return earlier if record.time - max(earlier.time, self._rest_until) < QUARREL_SECONDS else None
 
+    def confirm(self, target: Target, version: str) -> None:
+        """Remember that the last write to a target still holds at a later version."""
+        self._current[target] = msgspec.structs.replace(self._current[target], version=version)
+        if not self._wrote:
+            self._earlier[target] = self._current[target]
+
     def add_owners(self, obj: KubeObject | QuarantinedObject) -> None:
         """Remember the owners of an object, except the reconciled one, which can always be read."""
         self._owners |= {(obj.uid, one.uid): None for one in obj.metadata.owner_references if one.uid != self.uid}

@@ -65,10 +65,11 @@ def fingerprint(obj: KubeObject, manager: str, body: Mapping[str, Any]) -> tuple
 def _values(fields: Mapping[str, Any], value: Any, body: Any) -> Any:
     if not fields:
         return None if body in (None, {}) else value  # other managers may fill a map that was applied empty
-    return {step: _values(inner, _child(value, step), _child(body, step)) for step, inner in fields.items()}
+    return {step: _values(inner, child(value, step), child(body, step)) for step, inner in fields.items()}
 
 
-def _child(value: Any, step: str) -> Any:
+def child(value: Any, step: str) -> Any:
+    """Return the part of a value that one step of `fieldsV1` names; None if it has none."""
     if step.startswith("f:") and isinstance(value, Mapping):
         return value.get(step[2:])
     if step.startswith("k:") and isinstance(value, list | tuple):
@@ -90,7 +91,7 @@ def _covers(fields: Mapping[str, Any], value: Any, path: Path) -> bool:
     if not path or not fields:
         return True
     for step, inner in fields.items():
-        child = _child(value, step)
-        if child is value[path[0]] if isinstance(path[0], int) else step == f"f:{path[0]}":
-            return _covers(inner, child, path[1:])
+        part = child(value, step)
+        if part is value[path[0]] if isinstance(path[0], int) else step == f"f:{path[0]}":
+            return _covers(inner, part, path[1:])
     return False

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import logging
+import shlex
 from collections.abc import Sequence
 
 from informer.controller.failures import RetryError
@@ -13,6 +15,9 @@ from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 
 _log = logging.getLogger("informer.controller")
+
+MARK = "kube-informer/applied-by"
+"""An annotation that is applied so that one field stays ours when a person changes all others. Only `managedFields` count."""
 
 
 def creator_name(run: RunWriter) -> str:
@@ -42,8 +47,12 @@ async def needs_adoption(
     *,
     adopt: bool | None,
     shared: bool,
+    takes_fields: bool,
+    written_before: bool,
 ) -> bool:
     """True when an apply with these owner references takes over an object that the operator has not made.
+
+    An object that this process has `written_before` counts as made by it, even if others hold all of its fields by now.
 
     Raises:
         ValueError: It must not be taken over.
@@ -51,23 +60,37 @@ async def needs_adoption(
     """
     if obj.uid == run.object.uid:
         return False
+
+    def has_applied() -> bool:
+        return written_before or _has_applied(run, obj, shared=shared)
+
     if owner := controller_of(references_of(obj)):
         ours = owner["uid"] == run.object.uid or (
-            owner["uid"] in {one["uid"] for one in wanted}
-            and (adopt is not False or _has_applied(run, obj, shared=shared))
+            owner["uid"] in {one["uid"] for one in wanted} and (adopt is not False or has_applied())
         )
-        if ours or (adopt is not False and not controller_of(wanted)):  # a further owner takes nothing away
+        takes_nothing = not takes_fields and not controller_of(wanted)  # as a further owner does
+        if ours or (adopt is not False and takes_nothing):
             return False
         await require_no_earlier_owner(run, resource, obj)
         raise ValueError(f"{resource} {obj.key} belongs to another controller: {owner['kind']} {owner['name']}")
-    if _has_applied(run, obj, shared=shared):
+    if has_applied():
         return False
     if adopt is False:
         raise ValueError(
             f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
-            " Delete it, choose another name, or pass adopt=True to take it over"
+            " Choose another name, or pass adopt=True to take over all such objects."
+            f" To make it the operator's own, as after a restore, run: {await _hand_over_command(run, resource, obj)}"
         )
     return True
+
+
+async def _hand_over_command(run: RunWriter, resource: Resource, obj: KubeObject) -> str:
+    """Return the command that applies the mark under the operator's name. With the uid, it creates nothing."""
+    namespace = {"namespace": obj.namespace} if obj.namespace else {}
+    metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARK: run.writer.name}}
+    body = {"apiVersion": resource.api_version, "kind": await run.writer.kind_of(resource), "metadata": metadata}
+    apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={run.writer.name}", "-f", "-"]
+    return f"printf %s {shlex.quote(json.dumps(body, separators=(',', ':')))} | {shlex.join(apply)}"
 
 
 def _has_applied(run: RunWriter, obj: KubeObject, *, shared: bool) -> bool:

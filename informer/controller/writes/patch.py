@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from informer.controller.failures import DeletedError, is_gone, replaced
@@ -74,10 +74,10 @@ class Patcher:
                 return await attempt(exact)
             return await self._until_no_conflict(attempt)
 
-    async def set_finalizer(self, name: str, *, present: bool) -> KubeObject:
-        """Add or remove one finalizer."""
+    async def set_finalizer(self, name: str, formerly: Collection[str], *, present: bool) -> KubeObject:
+        """Add or remove one finalizer. Its former names go in the same write, so a living object is never without one."""
         async with self._lock:
-            others = [one for one in self._object.metadata.finalizers if one != name]
+            others = [one for one in self._object.metadata.finalizers if one != name and one not in formerly]
             patch = {"metadata": {"finalizers": [*others, name] if present else others}}
             return await self._send(patch, hash((name, present)), exact=True)
 
@@ -119,6 +119,10 @@ class Patcher:
         if isinstance(known, KubeObject) and seen and holds(known.to_dict(), patch):
             run.history.last(target)
             return known
+        if not seen and run.history.last(target):  # sent again, it may get a webhook's stamp and so cause the next run
+            whole = await run.writer.read(run.resource, known.key)
+            if whole and whole.uid == known.uid and holds(whole.to_dict(), patch):
+                return whole
         metadata = {**patch.get("metadata", {}), "uid": known.uid}
         if exact:
             metadata["resourceVersion"] = known.resource_version

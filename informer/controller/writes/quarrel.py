@@ -40,6 +40,13 @@ class Quarrel:
         return cls(f"{resource} {key} is created again{_by(managers)}. {_watch(resource, key)}")
 
     @classmethod
+    def taken_again(cls, resource: Resource, key: str, managers: list[str]) -> Self:
+        """Describe an object whose fields had to be taken from other managers once more."""
+        return cls(
+            f"what take_fields_of removes from {resource} {key} is set again{_by(managers)}. {_watch(resource, key)}"
+        )
+
+    @classmethod
     def find(
         cls, resource: Resource, body: Mapping[str, Any], before: KubeObject, after: KubeObject, applied_by: str = ""
     ) -> list[Self]:

@@ -54,15 +54,15 @@ async def publish(_, context):
     await context.apply(CONFIG_MAPS, config_map(), adopt=False)
 
 
-@pytest.mark.parametrize(("cache", "expected"), [("cached", 1), ("metadata only", 1), ("no managed fields", 9)])
-async def test_changes_of_other_fields(server, caplog, cache, expected):
-    """When others change only their own fields, it should send nothing if it has managedFields, and never see a quarrel."""
+@pytest.mark.parametrize("cache", ["cached", "metadata only", "no managed fields"])
+async def test_changes_of_other_fields(server, caplog, cache):
+    """When others change only their own fields, it should write nothing, and never see a quarrel."""
     async with operating(server, publish, CACHES[cache]):
         for number in range(8):
             await asyncio.sleep(1)
             server.patch(CONFIG_MAPS, "c", {"metadata": {"annotations": {"n": str(number)}}}, namespace="shop")
         await asyncio.sleep(1)
-        assert len(writes(server)) == expected
+        assert len(writes(server)) == 1
         change_back(server)
         await asyncio.sleep(1)
     assert (server.objects(CONFIG_MAPS)[0]["data"], caplog.text) == ({"a": "b"}, "")

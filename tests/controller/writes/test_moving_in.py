@@ -1,0 +1,341 @@
+"""An operator takes over the fields and finalizers of an earlier one, and keeps its objects beside people and webhooks."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from itertools import count
+
+import pytest
+
+from informer import ApiError, checks
+from informer.controller import RetryError
+from informer.testing import faults, match
+from tests.controller.managing import Calls
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    WEBSITES,
+    config_map,
+    once,
+    operating,
+    owners,
+    owning,
+    reference,
+    website,
+    writes,
+)
+
+OLD, NEW, OTHER = "old.test/marker", "example.test/dns", "other.test/x"
+MARK = "kube-informer/applied-by"
+every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
+
+
+def watching(**options):
+    return lambda manager, one: one.watches(manager.factory.informer(CONFIG_MAPS, **options), lambda _: ["shop/a"])
+
+
+KEPT = {
+    "all": watching(),
+    "no managed fields": watching(managed_fields=False),
+    "metadata": watching(metadata_only=True),
+    "the least": watching(metadata_only=True, managed_fields=False),
+    "decoded": watching(decode=len),
+    "decoded, by a field selector": watching(decode=len, field_selector="metadata.name=c"),
+}
+whatever_is_kept = pytest.mark.parametrize("setup", KEPT.values(), ids=KEPT)
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+async def made_by_old(server, **metadata):
+    body = {"metadata": {"name": "c", **metadata}, "data": {"a": "b", "dropped": "1"}}
+    async with server.api_client() as api:
+        options = {"query_params": [("fieldManager", "old")], "header_params": {"Content-Type": "application/json"}}
+        await (
+            await api.call_api(CONFIG_MAPS.path("shop"), "POST", body=body, _preload_content=False, **options)
+        ).read()
+    return stored(server)
+
+
+def stored(server):
+    return server.get(CONFIG_MAPS, "c", namespace="shop")
+
+
+def edit(server, **data):
+    """Write as the manager `test`."""
+    server.patch(CONFIG_MAPS, "c", {"data": data}, namespace="shop")
+
+
+def taking(*managers, **options):
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map(), take_fields_of=managers, **options)
+
+    return reconcile
+
+
+def is_take(request):
+    return b"managedFields" in request.body
+
+
+@every_cache
+async def test_taken_fields(server, site, setup, caplog):
+    """When a manager's fields are taken, those that the body lacks should go, once; its finalizer and others' fields stay."""
+    await made_by_old(server, ownerReferences=[reference(site, controller=True)], finalizers=[OLD], labels={"a": "b"})
+    edit(server, note="1")
+    for _ in range(2):
+        await once(server, taking("old", "unknown", adopt=False), setup)
+    found = stored(server)
+    assert (found["data"], owners(found), found["metadata"]["finalizers"]) == ({"a": "b", "note": "1"}, ["a"], [OLD])
+    assert "labels" not in found["metadata"]
+    assert (sum(map(is_take, server.requests)), caplog.text) == (1, "")
+
+
+@every_cache
+@pytest.mark.parametrize(
+    ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
+)
+async def test_only_of_our_objects(server, site, setup, controlled, options):
+    """When an object is not ours to write, it should keep its fields and their managers."""
+    other = reference(site, name="b", uid="other", controller=True)
+    before = await made_by_old(server, ownerReferences=[other] * controlled)
+    with pytest.raises(ValueError, match="another controller" if controlled else "has not made it"):
+        await once(server, taking("old", **options), setup)
+    assert stored(server) == before
+
+
+async def test_not_for_an_owner_that_is_gone(server):
+    """When the apply cannot be sent because its owner is gone, it should not take the fields either."""
+    before = await made_by_old(server)
+
+    async def act(obj, context):
+        server.delete(WEBSITES, "a", namespace="shop")
+        await taking("old", adopt=True)(obj, context)
+
+    with pytest.raises(ApiError, match="is gone"):
+        await once(server, act)
+    assert stored(server) == before
+
+
+@pytest.mark.parametrize("step", [is_take, lambda request: b'"data"' in request.body], ids=["take", "apply"])
+async def test_a_write_in_between(server, caplog, step):
+    """When a person writes just before either request, that field should stay theirs, and the take-over be reported once."""
+    await made_by_old(server)
+
+    async def interfere(_exchange, proceed):
+        edit(server, note="1")
+        await proceed()
+
+    server.faults.add(match(name="c", when=step), interfere)
+    await once(server, taking("old"), owning())
+    assert stored(server)["data"] == {"a": "b", "note": "1"}
+    assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites", "test"]
+    assert caplog.text.count("took over") == 1
+
+
+@whatever_is_kept
+async def test_fields_that_come_later(server, setup):
+    """When a named manager adds a field later and the first apply after taking it fails, it should still be removed."""
+    async with operating(server, taking("test", adopt=False), setup):
+        await asyncio.sleep(1)
+        server.faults.add(match(name="c", when=lambda one: b'"data"' in one.body), faults.status_answer(500, "", "no"))
+        edit(server, note="1")
+        await asyncio.sleep(5)
+    assert stored(server)["data"] == {"a": "b"}
+
+
+async def test_a_manager_that_is_still_at_work(server, caplog):
+    """When the named manager sets its field again each time, it should slow down and say so."""
+    async with operating(server, taking("test"), owning()):
+        for _ in range(300):
+            await asyncio.sleep(0.5)
+            edit(server, note="1")
+    assert len(writes(server)) < 30
+    (line,) = caplog.messages
+    assert "take_fields_of removes from configmaps.v1 shop/c is set again by 'test'" in line
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ({"take_fields_of": "old"}, TypeError),
+        ({"take_fields_of": [None]}, TypeError),
+        ({"take_fields_of": ["old"], "shared": True}, ValueError),
+    ],
+)
+async def test_wrong_managers(server, options, error):
+    """When the managers are no list of names, or a share would take them, it should say so and send nothing."""
+    with pytest.raises(error, match="take_fields_of"):
+        await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), **options))
+    assert writes(server) == []
+
+
+def finalizers(server):
+    return {one["metadata"]["name"]: one["metadata"].get("finalizers") for one in server.objects(WEBSITES)}
+
+
+async def test_former_finalizers(server):
+    """When objects have former names, it should exchange them in one write, or clean up, even unreadable and unselected ones."""
+    cases = {
+        "living": ([OLD, OTHER, "legacy"], {}),
+        "both": ([NEW, OLD], {}),
+        "deleted": ([OLD], {}),
+        "deleted-both": ([OLD, NEW, OTHER], {}),
+        "deleted-unreadable": ([OLD], {"refresh": "1"}),
+        "deleted-unselected": ([OLD], {}),
+        "deleted-theirs": ([OTHER], {}),
+    }
+    for name, (names, spec) in cases.items():
+        obj = website(name, **spec)
+        obj["metadata"] |= {"finalizers": names, "labels": {} if "unselected" in name else {"ours": "yes"}}
+        server.create(WEBSITES, obj)
+        if "deleted" in name:
+            server.delete(WEBSITES, name, namespace="shop")
+    cleaned = Calls()
+
+    def setup(manager, _):
+        ours = manager.factory.informer(WEBSITES, label_selector="ours", checks=[checks.duration("spec.refresh")])
+        manager.controller(ours, Calls(), name="ours").finalizer(
+            NEW, cleaned, unselected=True, formerly=[OLD, "legacy", NEW]
+        )
+
+    async with operating(server, Calls(), setup):
+        await asyncio.sleep(20)
+    assert finalizers(server) == {
+        "a": None,
+        "living": [OTHER, NEW],
+        "both": [NEW],
+        "deleted-both": [OTHER],
+        "deleted-theirs": [OTHER],
+    }
+    assert sorted(cleaned) == [f"shop/deleted{end}" for end in ("", "-both", "-unreadable", "-unselected")]
+    assert len(writes(server)) == 6
+
+
+async def test_a_clean_up_that_fails(server):
+    """When an object is deleted during the exchange and the clean-up fails, the former finalizer should stay until it works."""
+    server.patch(WEBSITES, "a", {"metadata": {"finalizers": [OLD]}}, namespace="shop")
+    attempts, reconciled = [], Calls()
+
+    async def delete_first(_exchange, proceed):
+        server.delete(WEBSITES, "a", namespace="shop")
+        await proceed()
+
+    async def clean_up(_, _context):
+        attempts.append(finalizers(server))
+        if len(attempts) < 3:
+            raise RetryError("not yet")
+
+    server.faults.add(match(name="a"), delete_first)
+    async with operating(server, reconciled, lambda _, one: one.finalizer(NEW, clean_up, formerly=[OLD])):
+        await asyncio.sleep(10)
+    assert (attempts, finalizers(server), reconciled) == ([{"a": [OLD]}] * 3, {}, [])
+
+
+@pytest.mark.parametrize(("formerly", "error"), [(OLD, TypeError), (["orphan"], ValueError)])
+async def test_wrong_former_names(server, formerly, error):
+    """When the former names are one string or the garbage collector's, it should say so at once."""
+    async with operating(server, Calls()) as (_, controller):
+        with pytest.raises(error, match="formerly"):
+            controller.finalizer(NEW, Calls(), formerly=formerly)
+
+
+def stamp_each_write(server, resource, name):
+    """After each write the object changes, as when a controller answers a webhook's stamp."""
+    stamps = count()
+
+    async def stamp(_exchange, proceed):
+        try:
+            await proceed()
+        finally:
+            server.patch(resource, name, {"metadata": {"annotations": {"stamp": str(next(stamps))}}}, namespace="shop")
+
+    server.faults.add(
+        match(name=name, when=lambda one: one.method == "PATCH" and "dryRun" not in one.query), stamp, times=None
+    )
+
+
+@whatever_is_kept
+@pytest.mark.parametrize("options", [{"adopt": False}, {"owned": False}, {"shared": True}], ids=str)
+async def test_applies_come_to_rest(server, caplog, setup, options):
+    """When each apply is followed by a stamp, it should write once, read once, and still repair its field."""
+    stamp_each_write(server, CONFIG_MAPS, "c")
+    async with operating(server, taking(**options), setup) as (_, controller):
+        await asyncio.sleep(5)
+        assert len(writes(server)) == 1
+        edit(server, a="theirs")
+        await asyncio.sleep(5)
+        assert (len(writes(server)), stored(server)["data"], caplog.text) == (2, {"a": "b"}, "")
+        if setup in (KEPT["no managed fields"], KEPT["the least"]):
+            server.requests.clear()
+            controller.add("shop/a")
+            await asyncio.sleep(5)
+            assert server.requests == []
+
+
+async def test_patches_come_to_rest(server):
+    """When the controller's own cache has only metadata and each patch is followed by a stamp, it should write once."""
+    stamp_each_write(server, WEBSITES, "a")
+
+    async def reconcile(_, context):
+        await context.patch({"spec": {"size": 1}})
+
+    def setup(manager, _):
+        partial = manager.factory.informer(WEBSITES, namespace="shop", metadata_only=True)
+        manager.controller(partial, reconcile, name="partial")
+
+    async with operating(server, Calls(), setup):
+        await asyncio.sleep(5)
+        assert len(writes(server)) == 1
+        server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop")
+        await asyncio.sleep(5)
+    assert (len(writes(server)), server.objects(WEBSITES)[0]["spec"]["size"]) == (2, 1)
+
+
+@every_cache
+@pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
+async def test_edited_by_a_person(server, setup, options):
+    """When a person has changed the only field of an unowned object, it should be corrected after each restart."""
+    for _ in range(3):
+        await once(server, taking(adopt=False, **options), setup)
+        assert stored(server)["data"] == {"a": "b"}
+        edit(server, a="theirs")
+
+
+async def test_replaced_by_a_person(server):
+    """When a person replaces every field and the mark of an object that this process has made, it should be corrected."""
+    async with operating(server, taking(adopt=False, owned=False), watching()):
+        await asyncio.sleep(1)
+        server.patch(CONFIG_MAPS, "c", {"metadata": {"annotations": None}, "data": {"a": "theirs"}}, namespace="shop")
+        await asyncio.sleep(1)
+    assert stored(server)["data"] == {"a": "b"}
+
+
+@pytest.mark.parametrize(
+    ("metadata", "options", "marked"),
+    [
+        ({}, {"owned": False, "adopt": False}, True),
+        ({"labels": {}, "ownerReferences": []}, {"adopt": False}, True),
+        ({}, {"adopt": False}, False),
+        ({}, {"owned": False}, False),
+        ({"labels": {"a": "b"}}, {"owned": False, "adopt": False}, False),
+        ({"annotations": {"a": "b"}}, {"owned": False, "adopt": False}, False),
+    ],
+    ids=str,
+)
+async def test_the_mark(server, metadata, options, marked):
+    """When an owner, a label or an annotation tells whose an object is, or that is never asked, it should get no mark."""
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
+    assert (MARK in found.metadata.annotations) == marked
+
+
+async def test_a_copy_with_the_mark(server):
+    """When a person's object has the mark's text but no field of ours, it should be refused with a command that deletes nothing."""
+    before = await made_by_old(server, annotations={MARK: "websites"})
+    with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
+        await once(server, taking(adopt=False, owned=False))
+    assert json.dumps(before["metadata"]["uid"]) in str(refusal.value)
+    assert stored(server) == before
