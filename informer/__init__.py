@@ -51,6 +51,9 @@ from informer.listerwatcher.protocol import (
     WatchOptions,
     Withheld,
 )
+from informer.models.duration import Duration
+from informer.models.metadata import Metadata
+from informer.models.quantity import Quantity
 
 __all__ = [
     "Added",
@@ -64,6 +67,7 @@ __all__ = [
     "ConfigError",
     "DegradedListerWatcher",
     "Deleted",
+    "Duration",
     "Event",
     "FieldCheck",
     "Health",
@@ -78,6 +82,7 @@ __all__ = [
     "ListOptions",
     "Lister",
     "ListerWatcher",
+    "Metadata",
     "NotFollowedError",
     "NotFoundError",
     "NotSyncedError",
@@ -86,6 +91,7 @@ __all__ = [
     "Page",
     "Path",
     "Problem",
+    "Quantity",
     "Quarantine",
     "QuarantineChange",
     "Quarantined",

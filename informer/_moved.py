@@ -21,6 +21,7 @@ _MOVED = {
         "client.server_warnings": "client.http.server_warnings",
         "client.single_request": "client.http.single_request",
         "client.transport": "client.http.transport",
+        "degraded.decode_errors": "models.decode_errors",
         "errors": "core.errors",
         "factory": "informers.factory",
         "fix_commands": "core.fix_commands",

@@ -20,6 +20,7 @@ LAYERS = [
     ["_moved", "codec"],
     ["core"],
     ["errors", "listerwatcher", "checks", "health"],
+    ["models"],
     ["client", "cache", "degraded"],
     ["informers"],
     ["controller"],

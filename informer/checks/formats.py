@@ -107,6 +107,13 @@ _EXPONENT = re.compile(r"[eE][+-]?[0-9]+")
 _SUFFIX_LIST = "n, u, m, k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi, Ei or an exponent such as e3"
 
 
+def split_quantity(text: str) -> tuple[str, str]:
+    """The digits and the suffix of a text that `quantity_problem` accepts."""
+    match = _QUANTITY.match(text)
+    assert match is not None
+    return match[1], match[2]
+
+
 def quantity_problem(text: str) -> str | None:
     """Why Kubernetes' `resource.ParseQuantity` refuses this text, or None."""
     if not text:

@@ -75,7 +75,7 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):
         return list((shown | {"annotations": [*self.annotations]}).items())
 
     def __repr__(self) -> str:
-        return f"ObjectMeta({', '.join(f'{name}={value!r}' for name, value in self.__rich_repr__())})"
+        return f"{type(self).__name__}({', '.join(f'{name}={value!r}' for name, value in self.__rich_repr__())})"
 
     if not TYPE_CHECKING:  # a type checker refuses such an attribute by itself, and would then no longer
 

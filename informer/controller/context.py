@@ -13,7 +13,9 @@ from informer.controller.writes.merge_patch import encode, plain_copy
 from informer.controller.writes.patch import Patcher
 from informer.controller.writes.run_writer import RunWriter
 from informer.controller.writes.writer import Write
+from informer.core.errors import QuarantinedError
 from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 
 __all__ = ["Condition", "Context", "RetryError", "TerminalError"]  # the first release defined all of them here
@@ -37,7 +39,19 @@ class Context:
         self.writes = run.writes
         self.applied: dict[tuple[Resource, str], tuple[int, str]] = {}
         self._run = run
+        self._object = run.object
         self._patcher = Patcher(run)
+
+    @property
+    def object(self) -> KubeObject:
+        """The run's object as it is without a model, with every field.
+
+        Raises:
+            QuarantinedError: It is withheld, which only a finalizer meets.
+        """
+        if isinstance(self._object, QuarantinedObject):
+            raise QuarantinedError(self._object)
+        return self._object
 
     @property
     def namespace(self) -> str:
@@ -175,7 +189,9 @@ class Context:
 
     async def set_finalizer(self, name: str, *, present: bool, formerly: Collection[str] = ()) -> KubeObject:
         """Add a finalizer to this run's object or remove it, and remove its former names. Others stay, or it is a conflict."""
-        return await self._run.perform(self.key, lambda: self._patcher.set_finalizer(name, formerly, present=present))
+        found = await self._run.perform(self.key, lambda: self._patcher.set_finalizer(name, formerly, present=present))
+        self._object = found
+        return found
 
     async def finish_writes(self) -> None:
         """Wait for the writes that go on after the run was cancelled."""

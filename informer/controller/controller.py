@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from inspect import isawaitable
 from itertools import chain
-from typing import Any, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
 from informer.cache.handlers import is_asynchronous
@@ -41,33 +41,41 @@ from informer.core.errors import (
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.tasks import TaskGroup
+from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
 
 T = TypeVar("T")
+if TYPE_CHECKING:  # a plain `Controller` is one without a model; defaults came with Python 3.13
+    import typing_extensions
 
-Reconcile: TypeAlias = Callable[[KubeObject, Context], Awaitable[Requeue | None]]
-Finalize: TypeAlias = Callable[[KubeObject | QuarantinedObject, Context], Awaitable[Requeue | None]]
+    M = typing_extensions.TypeVar("M", default=KubeObject)
+else:
+    M = TypeVar("M")
+
+Reconcile: TypeAlias = Callable[[M, Context], Awaitable[Requeue | None]]
+Finalize: TypeAlias = Callable[[M | QuarantinedObject, Context], Awaitable[Requeue | None]]
 
 
-class Controller:
+class Controller(Generic[M]):
     """Calls `reconcile` for each object that is new or has changed, and again after a failure. `Manager.controller` makes one.
 
-    A run gets the object as the cache has it. There is none for an object that is gone, withheld or being deleted. Two runs for
-    one key never overlap, and a run begins only once the informers and handlers that it can need have seen all initial objects.
+    A run gets the object as the cache has it, or an instance of the informer's model that is the run's own. There is none for an
+    object that is gone, withheld or being deleted. Two runs for one key never overlap, and a run begins only once the informers
+    and handlers that it can need have seen all initial objects.
     """
 
     def __init__(
         self,
-        informer: SharedInformer[KubeObject],
-        reconcile: Reconcile,
+        informer: SharedInformer[M],
+        reconcile: Reconcile[M],
         *,
         name: str,
         workers: int,
         timeout: float,
         backoff: Backoff,
-        changed: Callable[[KubeObject], object] | None,
+        changed: Callable[[M], object] | None,
         metrics: ControllerMetrics,
     ) -> None:
         if workers < 1:
@@ -83,7 +91,7 @@ class Controller:
         self._metrics = metrics
         self._finalizer = ""
         self._formerly: frozenset[str] = frozenset()
-        self._finalize: Finalize | None = None
+        self._finalize: Finalize[M] | None = None
         self._queue: WorkQueue[str] | None = None
         self._closing = False
         self._runs: dict[str, Run] = {}
@@ -100,7 +108,7 @@ class Controller:
 
     # ------------------------------------------------------------------ for the author
 
-    def owns(self, *children: SharedInformer[KubeObject]) -> Self:
+    def owns(self, *children: SharedInformer[Any]) -> Self:
         """Run for the owner when an object that it owns changes or is deleted, by the owner references of that object.
 
         Raises:
@@ -130,11 +138,11 @@ class Controller:
             ValueError: The informer has a shard.
         """
         require_all_objects(informer)
-        self._triggers.listen(informer, keys, changed)
+        self._triggers.listen(informer, lambda obj: keys(instance_of(obj)), changed)
         return self
 
     def finalizer(
-        self, name: str, finalize: Finalize, /, *, unselected: bool = False, formerly: Iterable[str] = ()
+        self, name: str, finalize: Finalize[M], /, *, unselected: bool = False, formerly: Iterable[str] = ()
     ) -> Self:
         """Call `finalize` before an object is deleted, until it returns None or `Requeue.DONE`; then the object goes.
 
@@ -163,7 +171,7 @@ class Controller:
         self._unselected.finalizers, self._unselected.finalizes = former | {name}, unselected
         return self
 
-    def on_deleted(self, function: Callable[[KubeObject], object], /) -> Self:
+    def on_deleted(self, function: Callable[[M], object], /) -> Self:
         """Call a function with the last known state of an object that is gone, to forget what was kept about it.
 
         It is called after the last run for the object. It hears of no deletion that happens while this process does not lead:
@@ -333,7 +341,7 @@ class Controller:
             if self._finalize is None or not (has_current or has_former):
                 return None
             await set_deferred_owners(writes, finalized=False)
-            result = await _result(self._finalize(obj, context), self._finalize)
+            result = await _result(self._finalize(self._argument(obj), context), self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
                 try:
@@ -348,7 +356,12 @@ class Controller:
         if self._finalize is not None and (has_former or not has_current):
             obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # the function begins only now
-        return await _result(self._reconcile(obj, context), self._reconcile)
+        return await _result(self._reconcile(self._argument(obj), context), self._reconcile)
+
+    def _argument(self, obj: KubeObject | QuarantinedObject) -> Any:
+        """Return what the author's function gets. An instance is read anew, since the function may change it."""
+        reader = self.informer.reader
+        return obj if reader is None or isinstance(obj, QuarantinedObject) else reader.read(obj)
 
     def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
         """Give a key back to the queue, and say how its run went."""
@@ -369,7 +382,7 @@ class Controller:
 
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:
         try:
-            found: object = self.informer.lister.get(key)
+            found: object = self.informer.stored.get(key)
         except QuarantinedError as error:
             return error.entry
         except (NotFoundError, NotFollowedError, NotSyncedError):  # the first list of a namespace brings its keys
@@ -377,7 +390,8 @@ class Controller:
         if isinstance(found, KubeObject):
             return found
         raise TypeError(
-            f"controller {self.name} has an informer with `decode`; use one without, and decode in `reconcile`"
+            f"controller {self.name} has an informer with `decode`, which keeps too little of an object for a controller;"
+            f" write factory.informer(…, model={type(found).__name__})"
         )
 
     # ------------------------------------------------------------------ for the manager and the metrics

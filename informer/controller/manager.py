@@ -9,7 +9,7 @@ import signal
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from attrs import evolve
 
@@ -26,13 +26,14 @@ from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.controller.writes.writer import KindLookup, Writer
 from informer.core._aio import plain
-from informer.core.objects import KubeObject
 from informer.core.tasks import TaskGroup, create_task
 from informer.health.probes import liveness, readiness
 from informer.informers.factory import InformerFactory
 from informer.informers.shared_informer import InformerOptions, SharedInformer
 
 _log = logging.getLogger("informer.controller")
+
+T = TypeVar("T")
 
 _BACKOFF = Backoff()
 
@@ -111,7 +112,7 @@ class Manager:
         self._options = InformerOptions() if options is None else options
         self._handle_signals = handle_signals
         self._on_fatal = on_fatal
-        self._controllers: dict[str, Controller] = {}
+        self._controllers: dict[str, Controller[Any]] = {}
         self._stack = AsyncExitStack()
         self._body: asyncio.Task[Any] | None = None
         self._host: asyncio.Task[None] | None = None
@@ -121,7 +122,7 @@ class Manager:
         self._ended = asyncio.Event()
         self._tasks: TaskGroup | None = None  # of the controllers, while this process leads
         self._gate = Gate(name, self._informers, self._controllers.values())
-        self._working: dict[Controller, asyncio.Task[None]] = {}
+        self._working: dict[Controller[Any], asyncio.Task[None]] = {}
         self._writer: Writer | None = None
         self._body_cancelled = False
         self.leads = False
@@ -257,20 +258,20 @@ class Manager:
 
     def controller(
         self,
-        informer: SharedInformer[KubeObject],
-        reconcile: Reconcile,
+        informer: SharedInformer[T],
+        reconcile: Reconcile[T],
         /,
         *,
         name: str = "",
         workers: int = 4,
         timeout: float = 120.0,
         backoff: Backoff = _BACKOFF,
-        changed: Callable[[KubeObject], object] | None = None,
-    ) -> Controller:
+        changed: Callable[[T], object] | None = None,
+    ) -> Controller[T]:
         """Call a function for each object of an informer that is new or has changed.
 
         Args:
-            informer: One of this manager's factory, without `decode`.
+            informer: One of this manager's factory, with a `model` or without, but with no `decode`.
             reconcile: Gets the object and a `Context`. It brings the world to the state that the object asks for, whatever has
                 changed, and returns when to look again, if at all.
             name: For logs and metrics; the resource's plural by default.
@@ -403,12 +404,12 @@ class Manager:
                 else:
                     task.cancel()
 
-    def _begin(self, controller: Controller, tasks: TaskGroup) -> None:
+    def _begin(self, controller: Controller[Any], tasks: TaskGroup) -> None:
         assert self._writer is not None
         running = self._run_controller(controller, self._writer)
         self._working[controller] = tasks.create_task(running, name=f"controller {controller.name}")
 
-    async def _run_controller(self, controller: Controller, writer: Writer) -> None:
+    async def _run_controller(self, controller: Controller[Any], writer: Writer) -> None:
         await self._gate.wait(controller)
         await controller.run(writer, self._gate)
 

@@ -16,6 +16,7 @@ from informer.controller.writes.writer import Write
 from informer.core.errors import InformerError
 from informer.core.objects import KubeObject
 from informer.core.tasks import create_task
+from informer.informers import waiting
 from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
@@ -162,11 +163,13 @@ async def _seen(informer: SharedInformer[Any], write: Write) -> None:
         return
     with suppress(ValueError, InformerError):  # a version without an order, or a namespace that is followed no more
         if write.object is None or write.removed:
-            await informer.wait_until(
+            await waiting.for_object(
+                scope,
                 write.key,
                 lambda obj: (
                     obj is None or getattr(obj, "uid", "") != write.uid or (not write.removed and is_terminating(obj))
                 ),
+                None,
             )
         elif informer.selects(write.object) is True:
             version, namespace = write.object.resource_version, write.object.namespace

@@ -20,6 +20,7 @@ from informer.core.errors import (
 )
 from informer.core.objects import KubeObject, make_key
 from informer.core.quarantined import QuarantinedObject
+from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
 
 _log = logging.getLogger("informer.controller")
@@ -47,14 +48,14 @@ class Triggers:
     """
 
     name: str
-    informer: SharedInformer[KubeObject]
+    informer: SharedInformer[Any]
     add: Callable[..., None]
     find: Callable[[str], KubeObject | QuarantinedObject | None]
     runs: Mapping[str, Run]
     held: HeldKeys
     unselected: Unselected
     is_started: Callable[[], bool]
-    on_deleted: Callable[[KubeObject], object] | None = field(default=None, init=False)
+    on_deleted: Callable[[Any], object] | None = field(default=None, init=False)
     listens_to: list[SharedInformer[Any]] = field(factory=list, init=False)
     handlers: list[Registration] = field(factory=list, init=False)
     _deleted: dict[str, list[KubeObject]] = field(factory=dict, init=False)  # of which `on_deleted` has not heard
@@ -67,7 +68,10 @@ class Triggers:
         *,
         reads_withheld: bool = False,
     ) -> None:
-        """Add a handler that causes a run for the `keys` of each object that changes."""
+        """Add a handler that causes a run for the `keys` of each object that changes.
+
+        `keys` gets the object as the cache has it, and `changed` what users get.
+        """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
         def log(error: Exception, what: str, obj: object) -> None:
@@ -78,7 +82,7 @@ class Triggers:
             if changed is None or is_terminating(old) != is_terminating(new):
                 return False
             try:
-                return bool(changed(old) == changed(new))
+                return bool(changed(instance_of(old)) == changed(instance_of(new)))
             except Exception as error:  # noqa: BLE001 - the author's function
                 log(error, "the function `changed` failed for %s, which counts as a change", new)
                 return False
@@ -103,7 +107,7 @@ class Triggers:
                         log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
 
         self.listens_to.append(informer)
-        self.handlers.append(informer.add_handler(on_change=handle, name=f"controller {self.name}"))
+        self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
 
     def owners(self, obj: KubeObject | QuarantinedObject) -> list[str]:
         """Return the owners among this controller's objects, whatever version or kind the references name."""
@@ -131,7 +135,7 @@ class Triggers:
         for obj in self._deleted.pop(key, ()):
             assert self.on_deleted is not None
             try:
-                self.on_deleted(obj)
+                self.on_deleted(instance_of(obj))
             except Exception as error:  # noqa: BLE001 - the author's function
                 shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
                 _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)

@@ -47,7 +47,7 @@ class Unselected:
     """
 
     controller: str
-    informer: SharedInformer[KubeObject]
+    informer: SharedInformer[Any]
     add: Callable[[str], None]
     finalizers: frozenset[str] = frozenset()
     finalizes: bool = False

@@ -17,6 +17,7 @@ from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import timeouts
 from informer.listerwatcher.paging import Pager
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
+from informer.models.reader import Reader
 
 
 @frozen
@@ -45,20 +46,26 @@ async def scan(
     source: ListerWatcher[KubeObject],
     *,
     checks: Iterable[Check] = (),
+    model: type[Any] | None = None,
     decode: Callable[[KubeObject], object] | None = None,
     request_timeout: float = timeouts.REQUEST,
 ) -> ScanReport:
     """List once, check everything, change nothing, log nothing. The pages are of one moment: a LIST whose token expires
-    in the middle is begun anew. The server may take `request_timeout` seconds for each.
+    in the middle is begun anew. The server may take `request_timeout` seconds for each. `checks`, `model` and `decode`
+    are those of `InformerFactory.informer`.
 
     Raises:
-        TypeError: the source is degraded already, or a coroutine function.
+        TypeError: the source is degraded already, a coroutine function, or a model that cannot work or comes with `decode`.
         ValueError: `request_timeout` is less than a second.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
     """
     if not 1.0 <= request_timeout < math.inf:
         raise ValueError(f"request_timeout is {request_timeout!r}; it must be at least 1 s")
     checks = tuple(checks)
+    if model is not None:
+        if decode is not None:
+            raise TypeError("pass model= or decode=, not both")
+        decode = Reader(model, source.resource)
 
     async def attempt(limit: int | None) -> ScanReport:
         checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks, quarantine=_Silent())

@@ -11,7 +11,8 @@ from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_ch
 from informer.codec.fields import Projection
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem
-from informer.degraded import decode_errors
+from informer.models import decode_errors
+from informer.models.reader import UnfitError
 
 # More than this of one object are counted, not kept: a map of 100,000 bad values is one bad object.
 _MOST = 100
@@ -65,6 +66,9 @@ class Validator:
                 value = self.decode(obj)
             except MemoryError:
                 raise
+            except UnfitError as error:
+                self.refusals[f"model={error.model} refuses them"] += 1
+                _merge(problems, error.problems)
             except Exception as error:  # noqa: BLE001 - whatever a decoder raises is about this one object
                 self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                 _merge(problems, decode_errors.problems_of(error, obj.raw, partial(_decode_other, self.decode, obj)))

@@ -24,10 +24,12 @@ from informer.core.selectors import field_terms, name_selector, require_selector
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.informers import waiting
+from informer.informers.model_informer import ModelInformer
 from informer.informers.options import InformerOptions
 from informer.informers.scope import PerNamespace
 from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher.protocol import ListerWatcher
+from informer.models.reader import Reader
 
 T = TypeVar("T")
 
@@ -63,6 +65,7 @@ class _Selection:
 class _Decoding:
     """The way in which an informer reads the objects in its selection."""
 
+    model: type[Any] | None
     decode: Callable[[KubeObject], object] | None
     checks: tuple[Check, ...]
     metadata_only: bool
@@ -82,6 +85,13 @@ def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str,
     return names
 
 
+def _reader(model: type[T], resource: Resource, decoding: _Decoding) -> Reader[T]:
+    reader = Reader(model, resource)
+    if decoding.metadata_only and (others := sorted({*reader.required} - {"apiVersion", "kind", "metadata"})):
+        raise ValueError(f"{reader.name} needs {others[0]}, and with metadata_only=True the objects have only metadata")
+    return reader
+
+
 class InformerFactory:
     """Informers that share a client, options and a lifetime; a bug in one ends them all.
 
@@ -89,7 +99,7 @@ class InformerFactory:
     `await factory.start()` and `await factory.stop()` instead, from any tasks.
 
     An informer starts when it is asked for, and ends with the factory. Each is in degraded mode: an object is
-    quarantined when a check or `decode` refuses it, or when it is no JSON.
+    quarantined when a check, its model or `decode` refuses it, or when it is no JSON.
 
     Args:
         api_client: an `ApiClient` of `kubernetes_asyncio` or of `kubernetes.aio`, or an API object such as `CoreV1Api`;
@@ -185,6 +195,22 @@ class InformerFactory:
         resource: Resource,
         /,
         *,
+        model: type[T],
+        namespace: str | Collection[str] | None = None,
+        label_selector: str = "",
+        field_selector: str = "",
+        shard: Shard | None = None,
+        checks: Iterable[Check] = (),
+        metadata_only: bool = False,
+        managed_fields: bool = True,
+        optional: bool = False,
+    ) -> SharedInformer[T]: ...
+    @overload
+    def informer(
+        self,
+        resource: Resource,
+        /,
+        *,
         decode: Callable[[KubeObject], T],
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
@@ -200,6 +226,7 @@ class InformerFactory:
         resource: Resource,
         /,
         *,
+        model: type[Any] | None = None,
         decode: Callable[[KubeObject], Any] | None = None,
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
@@ -214,7 +241,10 @@ class InformerFactory:
 
         Args:
             resource: what to follow.
-            decode: makes the value that is stored; what it raises quarantines that object. Without it, `KubeObject`.
+            model: the class of which readers, handlers and controllers get instances: an attrs class, a dataclass, a
+                msgspec Struct, a pydantic model, or a class of a client such as `V1Pod`. An object that does not fit is
+                quarantined. Without it, they get a `KubeObject`.
+            decode: in place of a model, makes the only value that is stored; what it raises quarantines that object.
             namespace: only this one; None for all. Several, such as `["a", "b"]`, are one cache with one set of
                 handlers, for which an account needs no more than its permissions in each; see
                 `SharedInformer.add_namespace`.
@@ -222,7 +252,7 @@ class InformerFactory:
             field_selector: as in `kubectl --field-selector`.
             shard: only this part of the objects, for replicas that share the work. An object's shard is not that of its
                 owner, so what the objects own, or refer to, is to be followed without one.
-            checks: applied to each object before `decode`, such as `checks.duration("spec.nodeDrainTimeout")`.
+            checks: applied to each object before it is read, such as `checks.duration("spec.nodeDrainTimeout")`.
             metadata_only: ask for objects that have nothing but metadata: together with `managed_fields=False`, a quarter of the
                 memory.
             managed_fields: False leaves `metadata.managedFields` out of the objects, which are a third of many.
@@ -231,9 +261,10 @@ class InformerFactory:
 
         Raises:
             RuntimeError: the factory was not entered, or has ended.
-            ValueError: the same selection was asked for with another `decode` or other `checks`; a namespace that cannot
-                be; a check outside `metadata` together with `metadata_only`.
-            TypeError: no Resource, a namespace or selector that is no text, no Shard, a single check instead of several.
+            ValueError: the same selection was asked for with another `model`, `decode` or `checks`; a namespace that
+                cannot be; a check or a required attribute outside `metadata` together with `metadata_only`.
+            TypeError: no Resource, a namespace or selector that is no text, no Shard, a single check instead of several;
+                a model that cannot work, or one together with `decode`.
         """
         if not self._used:
             raise RuntimeError(
@@ -246,7 +277,9 @@ class InformerFactory:
         require_selector("field_selector", field_selector)
         require_shard(shard)
         selection = _Selection(resource, _one_or_several(namespace), label_selector, field_selector, shard)
-        decoding = _Decoding(decode, as_checks(checks), metadata_only, managed_fields, optional)
+        if model is not None and decode is not None:
+            raise TypeError("pass model= or decode=, not both: a model is read by the library, decode is your own way")
+        decoding = _Decoding(model, decode, as_checks(checks), metadata_only, managed_fields, optional)
         if metadata_only:
             require_metadata_checks(decoding.checks)  # here, since behind a `wrap` the source cannot be recognised
         known = self._informers.get(selection)
@@ -259,31 +292,34 @@ class InformerFactory:
                 )
             return known[1]
 
-        informer = self._make(selection, decoding)
+        reading = decoding if model is None else evolve(decoding, decode=_reader(model, resource, decoding))
+        informer = self._make(selection, reading)
         if selection.widened() != selection:
-            informer.unselected = partial(self._unselected, selection.widened(), decoding)
+            informer.unselected = partial(self._unselected, selection.widened(), reading)
         informer.start_in(self._lifetime)
         self._informers[selection] = (decoding, informer)
         return informer
 
     def _make(self, selection: _Selection, decoding: _Decoding) -> SharedInformer[Any]:
+        source: ListerWatcher[Any] | PerNamespace[Any]
         if isinstance(selection.namespace, str):
-            return SharedInformer(
-                self._source(selection, decoding, selection.namespace), options=self._options_of(selection)
+            source = self._source(selection, decoding, selection.namespace)
+        else:
+            source = PerNamespace(
+                selection.namespace,
+                lambda namespace: self._source(selection, decoding, namespace),
+                lambda namespace: self._options_of(evolve(selection, namespace=namespace)),
             )
-        sources = PerNamespace(
-            selection.namespace,
-            lambda namespace: self._source(selection, decoding, namespace),
-            lambda namespace: self._options_of(evolve(selection, namespace=namespace)),
-        )
-        return SharedInformer(sources, options=self._options_of(selection))
+        if isinstance(decoding.decode, Reader):
+            return ModelInformer(source, decoding.decode, self._options_of(selection))
+        return SharedInformer(source, options=self._options_of(selection))
 
     def _unselected(self, wide: _Selection, decoding: _Decoding, namespace: str, name: str) -> ListerWatcher[Any]:
         """A source that ignores an informer's selectors: of one whole object, or without a name, of the metadata of all."""
         if name:
             wide = evolve(wide, field_selector=f"{wide.field_selector},{name_selector(name)}".lstrip(","))
         else:
-            decoding = evolve(decoding, checks=(), metadata_only=True)
+            decoding = evolve(decoding, decode=None, checks=(), metadata_only=True)
         if not namespace and isinstance(wide.namespace, str):
             namespace = wide.namespace
         return self._source(wide, decoding, namespace)

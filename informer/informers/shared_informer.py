@@ -42,6 +42,7 @@ from informer.listerwatcher.protocol import ListerWatcher
 if TYPE_CHECKING:
     from informer.client.shard import Shard
     from informer.degraded.quarantine import Quarantine
+    from informer.models.reader import Reader
 
 _log = logging.getLogger("informer.handlers")
 
@@ -98,7 +99,10 @@ class SharedInformer(Generic[T]):
         else:
             self._add_scope("", source, self._options)
         self._source = self._all()[0].source  # all have the same resource and shard
-        self._lister = Lister(self.resource, self._caches)
+        # For this package: the values as the caches have them. Of an informer with a model, users get the instances.
+        self.stored = self._lister = Lister(self.resource, self._caches)
+        self.reader: Reader[T] | None = None
+        self._queue_type: type[DeltaQueue[T]] = DeltaQueue
 
     def __repr__(self) -> str:
         return f"SharedInformer({self.name}, {self.health.state})"
@@ -255,13 +259,19 @@ class SharedInformer(Generic[T]):
             raise TypeError("a handler needs at least one function, such as on_add or on_change")
         if in_thread and any(is_asynchronous(f) for f in functions):
             raise TypeError("in_thread is for plain functions; a coroutine function runs on the event loop")
-        handler = Handler(
-            name or getattr(functions[0], "__qualname__", type(functions[0]).__name__),
-            Callbacks(on_add, on_update, on_delete, on_change, on_quarantined),
-            self._new_queue(),
-            in_thread,
-            ErrorLog(_log, self._source.resource.sensitive),
-        )
+        name = name or getattr(functions[0], "__qualname__", type(functions[0]).__name__)
+        callbacks = Callbacks(on_add, on_update, on_delete, on_change, on_quarantined)
+        return self._add_handler(name, callbacks, self._new_queue(self._queue_type), in_thread=in_thread)
+
+    def add_stored_handler(self, on_change: Callable[[Change[Any]], object], name: str) -> Registration:
+        """Add a handler that gets the values as the caches have them: for a controller. Others call `add_handler`."""
+        callbacks = Callbacks(None, None, None, on_change, None)
+        return self._add_handler(name, callbacks, self._new_queue(DeltaQueue), in_thread=False)
+
+    def _add_handler(
+        self, name: str, callbacks: Callbacks[T], queue: DeltaQueue[T], *, in_thread: bool
+    ) -> Registration:
+        handler = Handler(name, callbacks, queue, in_thread, ErrorLog(_log, self._source.resource.sensitive))
         self._handlers.add(handler)
         return handler
 
@@ -281,7 +291,7 @@ class SharedInformer(Generic[T]):
 
     @asynccontextmanager
     async def _changes(self) -> AsyncIterator[AsyncIterator[Change[T]]]:
-        queue = self._new_queue()
+        queue = self._new_queue(self._queue_type)
         self._handlers.attach(queue)
         changes = ChangeIterator(queue, lambda: self._bug)
         try:
@@ -290,10 +300,10 @@ class SharedInformer(Generic[T]):
             self._handlers.detach(queue)
             changes.close()
 
-    def _new_queue(self) -> DeltaQueue[T]:
+    def _new_queue(self, queue_type: type[DeltaQueue[T]]) -> DeltaQueue[T]:
         if self._ending:
             raise InformerError(f"the informer of {self.name} has ended")
-        queue: DeltaQueue[T] = DeltaQueue(self._options.max_backlog, partial(_count_merged, self.scopes))
+        queue = queue_type(self._options.max_backlog, partial(_count_merged, self.scopes))
         states = [cache.state for cache in self._caches.values()]
         queue.snapshot(*states, synced=not self._handlers.awaited_lists)
         return queue

@@ -27,6 +27,7 @@ from informer import (
     CallsApi,
     Change,
     DegradedListerWatcher,
+    Duration,
     Health,
     InformerFactory,
     InformerOptions,
@@ -42,6 +43,7 @@ from informer import (
     WatchOptions,
     checks,
 )
+from informer.controller import Context, Manager
 
 PODS = Resource.parse("pods.v1")
 
@@ -139,3 +141,22 @@ def wishes(deadline: Deadline, result: EvictResult) -> None:
         report(30)  # type: ignore[arg-type]
     if result.outcome is Outcome.REFUSED:
         print(result.refusal.message)  # type: ignore[union-attr]  # None for every other outcome
+
+
+@frozen
+class Pool:
+    wait: Duration
+
+
+async def models(manager: Manager, resource: Resource) -> None:
+    async def of_a_pool(pool: Pool, context: Context) -> None: ...
+    async def of_an_object(obj: KubeObject, context: Context) -> None: ...
+
+    pools = manager.factory.informer(resource, model=Pool)
+    manager.controller(pools, of_an_object)  # type: ignore[arg-type]
+    manager.controller(manager.factory.informer(resource), of_a_pool)  # type: ignore[arg-type]
+    controller = manager.controller(pools, of_a_pool)
+    controller.finalizer("a.test/b", of_a_pool)  # type: ignore[arg-type]  # it may be withheld
+    controller.on_deleted(lambda pool: pool.name)  # type: ignore[attr-defined]
+    controller.watches(pools, lambda pool: [pool.wait])  # type: ignore[list-item]
+    manager.factory.informer(resource, model=Pool, decode=str)  # type: ignore[call-overload]

@@ -132,7 +132,7 @@ class Writer:
         newest = None
         for informer in self.caches(resource):
             with suppress(InformerError):  # it does not have it, or cannot read it
-                found = informer.lister.get(key)
+                found = informer.stored.get(key)
                 if isinstance(found, KubeObject) and (
                     not newest or is_older(newest.resource_version, found.resource_version)
                 ):

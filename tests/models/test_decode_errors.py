@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from informer.degraded.decode_errors import problems_of
+from informer.models.decode_errors import problems_of
 
 
 class Group(msgspec.Struct):

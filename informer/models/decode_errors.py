@@ -85,6 +85,13 @@ def describe_bug(error: BaseException) -> str:
     return f"{excerpt(text, _BUG)} (raised at {place})" if place else text
 
 
+def describe_refusal(error: Exception) -> str:
+    """An exception of a model's constructor. A ValueError is a validator's verdict; another one may be a bug."""
+    if isinstance(error, ValueError) and error.args and isinstance(error.args[0], str):
+        return error.args[0] or describe(error)  # attrs adds the attribute and the value as further arguments
+    return describe_bug(error)
+
+
 def _place(error: BaseException) -> str:
     """File and line of the innermost frame that is not this library's; empty when there is none, as in compiled code."""
     place, step = "", error.__traceback__

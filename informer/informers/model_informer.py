@@ -1,0 +1,80 @@
+"""`ModelInformer`: an informer whose cache keeps each object with its instance of a model, and hands out the instance."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
+
+from informer.cache.delta_queue import DeltaQueue
+from informer.cache.handlers import is_asynchronous
+from informer.cache.lister import Index, Lister
+from informer.cache.state import Delta
+from informer.core.changes import Added, Change, Quarantined, Removed, Updated
+from informer.informers.options import InformerOptions
+from informer.informers.scope import PerNamespace
+from informer.informers.shared_informer import SharedInformer
+from informer.listerwatcher.protocol import ListerWatcher
+from informer.models.reader import ModelledObject, Reader
+
+
+def instance_of(stored: Any) -> Any:
+    """Return what users get of a cached value: its instance if it has one, else the value."""
+    return stored.instance if type(stored) is ModelledObject else stored
+
+
+class ModelInformer(SharedInformer[Any]):
+    """What `factory.informer(model=…)` returns. Controllers use `stored` and `add_stored_handler`, as with any informer."""
+
+    def __init__(
+        self, source: ListerWatcher[Any] | PerNamespace[Any], reader: Reader[Any], options: InformerOptions
+    ) -> None:
+        super().__init__(source, options=options)
+        self.reader = reader
+        self._lister = _Instances(self.resource, self._caches)
+        self._queue_type = _InstanceQueue
+
+    def add_index(self, name: str, values: Callable[[Any], Iterable[str]], /) -> Index[Any]:
+        """As in `SharedInformer`."""
+        return super().add_index(name, _of_instance(values))
+
+    async def wait_until(self, key: str, predicate: Callable[[Any], object], *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
+        """As in `SharedInformer`."""
+        return instance_of(await super().wait_until(key, _of_instance(predicate), timeout=timeout))
+
+
+def _of_instance(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    if is_asynchronous(function):  # as it is, to be refused
+        return function
+    return lambda stored: function(instance_of(stored))
+
+
+class _Instances(Lister[Any]):
+    def get(self, name: str, *, namespace: str = "") -> Any:
+        return super().get(name, namespace=namespace).instance
+
+    def list(self, **selection: Any) -> Sequence[Any]:
+        return [stored.instance for stored in super().list(**selection)]
+
+    def by_index(self, index: str, value: str, /, *, require_complete: bool = False) -> Sequence[Any]:
+        return [stored.instance for stored in super().by_index(index, value, require_complete=require_complete)]
+
+    def _objects(self) -> dict[str, Any]:
+        return {key: stored.instance for key, stored in super()._objects().items()}
+
+
+class _InstanceQueue(DeltaQueue[Any]):
+    def take(self) -> Iterator[Delta[Any] | None]:
+        for delta in super().take():
+            yield delta and Delta(delta.key, _with_instances(delta.change), delta.was_withheld)
+
+
+def _with_instances(change: Change[Any]) -> Change[Any]:
+    match change:
+        case Updated(old, new, resync):
+            return Updated(instance_of(old), instance_of(new), resync)
+        case Added(obj, initial):
+            return Added(instance_of(obj), initial)
+        case Removed(obj, final_state_unknown):
+            return Removed(instance_of(obj), final_state_unknown)
+        case Quarantined(old, entry):
+            return Quarantined(instance_of(old), entry)

@@ -1,0 +1,213 @@
+"""Makes the shape of a type hint, or says why no object could be read into it."""
+
+from __future__ import annotations
+
+import collections.abc
+import types
+import typing
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+
+import msgspec
+from attrs import Factory, define
+
+from informer.codec.raw_json import decode_json
+from informer.models import classes
+from informer.models.duration import Duration
+from informer.models.expected import CHECKS, LIST, OBJECT, any_of, of_hint
+from informer.models.pydantic_models import Pydantic, is_pydantic, warn_of_timedelta
+from informer.models.quantity import Quantity
+from informer.models.shapes import (
+    Choice,
+    Class,
+    Collection,
+    Member,
+    Nullable,
+    Parsed,
+    Plain,
+    Shape,
+    Tagged,
+)
+
+_LISTS: Mapping[object, type] = {
+    **dict.fromkeys(
+        (list, collections.abc.Sequence, collections.abc.MutableSequence, collections.abc.Collection), list
+    ),
+    **dict.fromkeys((set, collections.abc.Set, collections.abc.MutableSet), set),
+    tuple: tuple,
+    frozenset: frozenset,
+}
+_MAPS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+_DURATION = Parsed(of_hint(Duration), CHECKS[Duration].rule, lambda raw: Duration.parse(decode_json(raw)))
+_QUANTITY = Parsed(of_hint(Quantity), CHECKS[Quantity].rule, lambda raw: Quantity.parse(raw.strip(b'"').decode()))
+
+
+@define(frozen=True)
+class _Place:
+    """The attribute that has a hint: its name for messages, the type arguments of its class, and if msgspec's rules hold."""
+
+    name: str
+    variables: Mapping[object, Any] = Factory(dict)
+    in_struct: bool = False
+
+    def unusable(self, why: str) -> TypeError:
+        return TypeError(f"{self.name} cannot be read from JSON: {why}")
+
+
+@define(eq=False)
+class Shapes:
+    """The shapes of one model. `on_learned` is that of `Class`."""
+
+    on_learned: Callable[[], None]
+    _classes: dict[object, Shape] = Factory(dict)
+    _names: dict[str, type] = Factory(dict)  # a class inside a function can be named by those that it contains
+
+    def of_model(self, model: object) -> Shape:
+        """Return the shape of a whole object.
+
+        Raises:
+            TypeError: It is no model, or has an attribute that cannot be read.
+        """
+        cls: Any = get_origin(model) or model
+        if not (classes.is_class(cls) or is_pydantic(cls)):
+            raise TypeError(
+                "model= takes an attrs class, a dataclass, a msgspec Struct, a model of pydantic 2 or a class of a"
+                f" Kubernetes client, not {getattr(model, '__qualname__', None) or f'a {type(model).__name__}'};"
+                " a function is passed as decode="
+            )
+        return self._of(model, _Place(cls.__name__))
+
+    def _of(self, hint: Any, place: _Place, limits: tuple[msgspec.Meta, ...] = ()) -> Shape:
+        hint = _unwrap(hint, place)
+        origin, arguments = get_origin(hint) or hint, get_args(hint)
+        if origin is Annotated:
+            return self._of(
+                arguments[0], place, (*limits, *(one for one in arguments if isinstance(one, msgspec.Meta)))
+            )
+        if origin in {Union, types.UnionType}:
+            return self._union(arguments, place, limits)
+        if hint is Duration or (hint is timedelta and not place.in_struct):
+            return _DURATION
+        if hint is Quantity:
+            return _QUANTITY
+        if classes.is_class(origin) or is_pydantic(origin):
+            return self._class(origin, tuple(_bound(one, place) for one in arguments))
+        if origin in _MAPS:
+            keys, values = arguments or (str, Any)
+            keys = self._plain(_unwrap(keys, place), place, ()).hint
+            return _collection(place, OBJECT, self._of(values, place), dict, keys, limits)
+        if origin in _LISTS and (origin is not tuple or arguments[1:] == (...,) or not arguments):
+            item = self._of(arguments[0] if arguments else Any, place)
+            if _LISTS[origin] in {set, frozenset} and isinstance(item, Collection) and item.make in {list, set, dict}:
+                raise place.unusable("the items of its set cannot be hashed")
+            return _collection(place, LIST, item, _LISTS[origin], None, limits)
+        plain = self._plain(hint, place, limits)
+        return Nullable(plain.expected, plain) if plain.hint is Any or None in arguments else plain
+
+    def _plain(self, hint: Any, place: _Place, limits: tuple[msgspec.Meta, ...]) -> Plain:
+        hint = Any if hint is object else hint
+        if hint is timedelta:
+            warn_of_timedelta(place.name)
+        if hint is datetime and all(limit.tz is None for limit in limits):
+            limits = (*limits, msgspec.Meta(tz=True))
+        limited: Any = Annotated[(hint, *limits)] if limits else hint
+        try:
+            decode = msgspec.json.Decoder(limited).decode
+            if hint not in {str, int, bool, Any}:
+                _require_plain(msgspec.inspect.type_info(hint), set())
+        except (TypeError, NameError) as error:
+            raise place.unusable(str(error)) from None
+        return Plain(of_hint(hint), limited, decode)
+
+    def _union(self, arguments: Sequence[Any], place: _Place, limits: tuple[msgspec.Meta, ...]) -> Shape:
+        branches = [self._of(one, place, limits) for one in arguments if one not in {type(None), msgspec.UnsetType}]
+        nullable = type(None) in arguments or any(branch.nullable for branch in branches)
+        branches = [branch.inner if isinstance(branch, Nullable) else branch for branch in branches]
+        if len(objects := [branch for branch in branches if "object" in branch.expected.types]) > 1:
+            branches = [*(branch for branch in branches if branch not in objects), self._tagged(objects, place)]
+        if sum("array" in branch.expected.types for branch in branches) > 1:
+            raise place.unusable("a union can have only one kind of list; write list[A | B]")
+        # What takes any text comes last, or `str | Duration` would never be a Duration.
+        branches.sort(key=lambda branch: isinstance(branch, Plain) and branch.hint in {str, Any})
+        shape = branches[0] if len(branches) == 1 else Choice(any_of(one.expected for one in branches), branches)
+        return Nullable(shape.expected, shape) if nullable else shape
+
+    def _tagged(self, branches: Sequence[Shape], place: _Place) -> Shape:
+        tags = [_literals(branch) for branch in branches]
+        for key in tags[0]:
+            chosen = {value: branch for branch, tag in zip(branches, tags, strict=True) for value in tag.get(key, ())}
+            if all(key in tag for tag in tags) and len(chosen) == sum(len(tag[key]) for tag in tags):
+                return Tagged(OBJECT, key, self._plain(Literal[tuple(chosen)], place, ()), chosen)
+        raise place.unusable("nothing tells the classes of its union apart; give each a Literal attribute of one name")
+
+    def _class(self, cls: type, arguments: tuple[Any, ...]) -> Shape:
+        if (known := self._classes.get((cls, arguments))) is not None:
+            return known
+        if not classes.is_class(cls):
+            return Pydantic.of(cls)
+        self._names[cls.__name__] = cls
+        described = classes.describe(cls, self._names)
+        shape = Class(OBJECT, cls.__name__, described.construct, None if described.generated else self.on_learned)
+        self._classes[cls, arguments] = shape
+        variables = _variables(cls, arguments)
+        for one in described.attributes:
+            place = _Place(f"{cls.__name__}.{one.name}", variables.get(one.owner, {}), issubclass(cls, msgspec.Struct))
+            if any(member.key == one.key for member in shape.members):
+                raise place.unusable(f"another attribute has the key {one.key!r}, too")
+            member = Member(one.argument, one.key, self._of(one.hint, place), one.required, one.loose, one.validate)
+            shape.members.append(member)
+        return shape
+
+
+def _collection(place: _Place, *arguments: Any) -> Collection:
+    try:
+        return Collection(*arguments)
+    except TypeError as error:
+        raise place.unusable(str(error)) from None
+
+
+def _unwrap(hint: Any, place: _Place) -> Any:
+    """Return the type behind a type variable, a NewType, an alias or Final."""
+    if isinstance(hint, TypeVar):
+        return _unwrap(place.variables.get(hint, hint.__bound__ or Any), _Place(place.name))
+    if get_origin(hint) is typing.Final:
+        return _unwrap(get_args(hint)[0], place)
+    if isinstance(hint, typing.NewType):
+        return _unwrap(hint.__supertype__, place)
+    return _unwrap(hint.__value__, place) if type(hint).__name__ == "TypeAliasType" else hint
+
+
+def _bound(hint: Any, place: _Place) -> Any:
+    """Return a hint without type variables."""
+    if get_origin(hint) and (variables := getattr(hint, "__parameters__", ())):
+        return hint[tuple(_unwrap(variable, place) for variable in variables)]
+    return _unwrap(hint, place)
+
+
+def _variables(cls: type, arguments: tuple[Any, ...]) -> dict[type, Mapping[object, Any]]:
+    """Return the type arguments of a class and of each of its bases."""
+    own = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
+    found: dict[type, Mapping[object, Any]] = {cls: own}
+    for base in vars(cls).get("__orig_bases__", cls.__bases__):
+        if isinstance(origin := get_origin(base) or base, type):
+            found |= _variables(origin, tuple(_bound(one, _Place("", own)) for one in get_args(base)))
+    return found
+
+
+def _literals(shape: Shape) -> dict[str, tuple[object, ...]]:
+    plain = {one.key: one.shape for one in shape.members} if isinstance(shape, Class) else {}
+    hints = {key: one.hint for key, one in plain.items() if isinstance(one, Plain)}
+    return {key: get_args(hint) for key, hint in hints.items() if get_origin(hint) is Literal}
+
+
+def _require_plain(info: object, seen: set[int]) -> None:
+    """Refuse a type in which msgspec would meet an unknown class, or read one by other rules than ours."""
+    if isinstance(info, msgspec.inspect.CustomType):
+        raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
+    if isinstance(info, msgspec.inspect.DataclassType):
+        raise TypeError(f"{info.cls.__name__} stands in a tuple or TypedDict; use a list or a class there")
+    if id(info) not in seen and isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field | tuple):
+        seen.add(id(info))
+        for part in info if isinstance(info, tuple) else msgspec.structs.astuple(info):
+            _require_plain(part, seen)

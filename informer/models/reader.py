@@ -1,0 +1,101 @@
+"""`Reader`: from an object to an instance of a model, or to the problems that keep it from being one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.resource import Resource, built_in_kind
+from informer.models.classes import is_generated
+from informer.models.hints import Shapes
+from informer.models.pydantic_models import Pydantic
+from informer.models.shapes import Class
+
+T = TypeVar("T")
+
+
+class UnfitError(ValueError):
+    """An object does not fit its model. The message has no value in it, since that may be a Secret's."""
+
+    def __init__(self, model: str, problems: Sequence[Problem]) -> None:
+        super().__init__(f"it does not fit {model} at {problems[0].path_text or 'its root'}")
+        self.model = model
+        self.problems = problems
+
+
+class ModelledObject(KubeObject, gc=False, frozen=True, eq=False):
+    """What the cache of an informer with a model keeps: the object for controllers, and its instance for readers."""
+
+    instance: Any = None
+
+    def __reduce__(self) -> tuple[Any, tuple[object, ...]]:
+        return KubeObject, super().__reduce__()[1]
+
+
+class Reader(Generic[T]):
+    """Reads the objects of one resource into one model. Called as a `decode`, it returns a `ModelledObject`.
+
+    Attributes:
+        name: The model's.
+        required: The top-level keys without which no object fits.
+
+    Raises:
+        TypeError: The model cannot work; names the attribute.
+    """
+
+    def __init__(self, model: type[T], resource: Resource) -> None:
+        self._shortcut: Callable[[bytes], T] | None = None
+        self._shape = shape = Shapes(self._forget_shortcut).of_model(model)
+        self.name: str = model.__name__
+        if isinstance(shape, Class):
+            keys = [member.key for member in shape.members]
+            self.required = [one.key for one in shape.members if one.required and not one.shape.nullable]
+        else:
+            assert isinstance(shape, Pydantic)
+            keys = [*shape.place.members]
+            self.required = [
+                info.alias or name for name, info in shape.model.model_fields.items() if info.is_required()
+            ]
+        # Items of a built-in kind lack these in a LIST (kubernetes#3030). The clients' own classes have None there.
+        known = {"apiVersion": resource.api_version, "kind": resource.kind or built_in_kind(resource)}
+        head = {key: value for key, value in known.items() if value and key in keys and not is_generated(model)}
+        self._head = json.dumps(head)[:-1].encode() + b"," if head else b""
+
+    def __call__(self, obj: KubeObject) -> ModelledObject:
+        """Return the object together with its instance; raises as `read`."""
+        return ModelledObject(obj.raw, obj.name, obj.namespace, obj.uid, obj.resource_version, None, self.read(obj))
+
+    def read(self, obj: KubeObject) -> T:
+        """Return a new instance.
+
+        Raises:
+            UnfitError: The object does not fit.
+        """
+        # Of two equal keys the later one counts, so what the object has itself wins.
+        raw = self._head + obj.raw.lstrip()[1:] if self._head else obj.raw
+        if isinstance(self._shape, Class):
+            shortcut = self._shortcut or self._make_shortcut()
+            try:
+                return shortcut(raw)
+            except Exception:  # noqa: BLE001, S110 - the shape tells what it is
+                pass
+        problems: list[Problem] = []
+        instance: T = self._shape.read(raw, (), problems)
+        if problems:
+            raise UnfitError(self.name, problems)
+        return instance
+
+    def _make_shortcut(self) -> Callable[[bytes], T]:
+        hint, make = self._shape.mirror({})
+        assert make is not None
+        decode = msgspec.json.Decoder(hint).decode
+        self._shortcut = lambda raw: make(decode(raw))
+        return self._shortcut
+
+    def _forget_shortcut(self) -> None:
+        self._shortcut = None

@@ -1,0 +1,362 @@
+"""Shapes: what a model expects at each place of an object. `hints` makes them of type hints.
+
+`Shape.read` defines what fits. It goes down the JSON text value by value, lets msgspec check each, and names every bad
+field. `Shape.mirror` is a shortcut for good objects: one Struct for each class, so that msgspec reads all in one pass. It
+takes a fifth of the time, and can only say "fits" or "look closer".
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
+from typing import Annotated, Any, ClassVar, Optional, TypeAlias
+
+import msgspec
+from attrs import Factory, define, field
+from msgspec import Raw
+from msgspec.structs import astuple
+
+from informer.core.problems import Path, Problem
+from informer.models import decode_errors
+from informer.models.expected import MISSING, Expected
+
+_log = logging.getLogger("informer.models")
+
+# A type for msgspec, and the function that makes the model's value of what msgspec returns; None if that is the value.
+Mirror: TypeAlias = tuple[Any, Callable[[Any], Any] | None]
+Mirrors: TypeAlias = dict["Shape", Mirror]
+
+NULL = b"null"
+_OPENINGS = {b"{": "object", b"[": "array"}
+_SKIPPED = 64
+"""How many unknown keys of one class a mirror learns. An object with others is read without the shortcut."""
+_NAMEABLE = re.compile(r"[ !#-\[\]-~]{1,100}")  # what msgspec takes for the name of a field
+
+
+def fold(name: str) -> str:
+    """Return what is left of a name without case and underscores."""
+    return name.replace("_", "").lower()
+
+
+@define(eq=False)
+class Shape:
+    """What must be at one place of an object."""
+
+    expected: Expected
+    nullable: ClassVar[bool] = False
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        """Return the value of a JSON text. It is void if `problems` has grown."""
+        raise NotImplementedError
+
+    def mirror(self, _done: Mirrors) -> Mirror:
+        """Return the shortcut; by default it leads to `read`."""
+        return Raw, self._read_or_raise
+
+    def _read_or_raise(self, raw: Raw) -> Any:
+        problems: list[Problem] = []
+        value = self.read(bytes(raw), (), problems)
+        if problems:
+            raise ValueError
+        return value
+
+    def _decode(self, decode: Callable[[bytes], Any], raw: bytes, path: Path, problems: list[Problem]) -> Any:
+        try:
+            return decode(raw)
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            problems.append(self.expected.problem(raw, path, str(error)))
+            return None
+
+
+@define(eq=False)
+class Plain(Shape):
+    """A type that msgspec reads by itself, such as `int`, an enum, or `int | str`."""
+
+    hint: Any
+    decode: Callable[[bytes], Any]
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        return self._decode(self.decode, raw, path, problems)
+
+    def mirror(self, done: Mirrors) -> Mirror:  # noqa: D102
+        return super().mirror(done) if self.hint is Raw else (self.hint, None)
+
+
+@define(eq=False)
+class Parsed(Shape):
+    """A value in one of Go's formats: the rule of a check says if it is right, and `parse` reads its JSON text."""
+
+    rule: Callable[[bytes], str | None]
+    parse: Callable[[bytes], object]
+    _remembered: Callable[[bytes], tuple[str | None, object]] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._remembered = lru_cache(256)(self._judge)  # most objects have the same few, and parsing takes 8 µs
+
+    def _judge(self, raw: bytes) -> tuple[str | None, object]:
+        reason = self.rule(raw)
+        return reason, None if reason else self.parse(raw)
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        reason, value = self._remembered(raw) if len(raw) < 64 else self._judge(raw)
+        if reason:
+            problems.append(self.expected.problem(raw, path, reason))
+        return value
+
+
+@define(eq=False)
+class Nullable(Shape):
+    """`X | None`."""
+
+    inner: Shape
+    nullable: ClassVar[bool] = True
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        return None if raw == NULL else self.inner.read(raw, path, problems)
+
+    def mirror(self, done: Mirrors) -> Mirror:  # noqa: D102
+        hint, make = self.inner.mirror(done)
+        if hint is Raw:
+            return super().mirror(done)
+        return Optional[hint], make and (lambda value: None if value is None else make(value))  # noqa: UP045
+
+
+@define(eq=False)
+class Collection(Shape):
+    """A list, tuple or set; or a map, if it has a type for `keys`. `limits` are msgspec's, such as a least length."""
+
+    item: Shape
+    make: Callable[[Any], Any]
+    keys: Any = None
+    limits: tuple[msgspec.Meta, ...] = ()
+    _split: Callable[[bytes], Any] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._split = msgspec.json.Decoder(self._of(Raw)).decode
+
+    def _of(self, item: Any) -> Any:
+        hint: Any = list[item] if self.keys is None else dict[self.keys, item]  # type: ignore[name-defined]
+        return Annotated[(hint, *self.limits)] if self.limits else hint
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        before = len(problems)
+        parts = self._decode(self._split, raw, path, problems) or ()
+        if isinstance(parts, dict):
+            texts = {key: bytes(part) for key, part in parts.items() if self.item.nullable or bytes(part) != NULL}
+            values: Any = {
+                key: self.item.read(text, (*path, str(msgspec.to_builtins(key))), problems)
+                for key, text in texts.items()
+            }
+        else:
+            values = [self.item.read(bytes(part), (*path, n), problems) for n, part in enumerate(parts)]
+        return self.make(values) if len(problems) == before else None
+
+    def mirror(self, done: Mirrors) -> Mirror:  # noqa: D102
+        (hint, one), make = self.item.mirror(done), self.make
+        if one is None:
+            return self._of(hint), None if make in {list, dict} else make
+        if self.keys is None:
+            return self._of(hint), lambda values: make(map(one, values))
+        return self._of(hint), lambda values: make(zip(values, map(one, values.values()), strict=True))
+
+
+@define(eq=False)
+class Choice(Shape):
+    """A union that msgspec cannot read: the first branch that fits."""
+
+    branches: Sequence[Shape]
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        for branch in self.branches:
+            if _OPENINGS.get(raw[:1]) in branch.expected.types:  # no other can be meant, and this one names the field
+                return branch.read(raw, path, problems)
+            refused: list[Problem] = []
+            value = branch.read(raw, path, refused)
+            if not refused:
+                return value
+        problems.append(self.expected.problem(raw, path, "fits none of the types"))
+        return None
+
+
+@define(eq=False)
+class Tagged(Shape):
+    """A union of classes, of which the value under one key chooses."""
+
+    key: str
+    tag: Shape
+    classes: Mapping[object, Shape]
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        members = self._decode(_members, raw, path, problems)
+        if members is None:
+            return None
+        if self.key not in members:
+            problems.append(self.tag.expected.problem(b"", (*path, self.key), MISSING))
+            return None
+        chosen = self.classes.get(self.tag.read(bytes(members[self.key]), (*path, self.key), problems))
+        return None if chosen is None else chosen.read(raw, path, problems)
+
+
+@define(eq=False)
+class Member:
+    """One attribute of a class.
+
+    Attributes:
+        argument: Its name in the constructor.
+        key: Its name in JSON. That of a `loose` member is a guess until an object has had it.
+        required: The constructor needs it.
+        loose: Any key that differs only by case and underscores is meant.
+        validate: Runs the converter and validator of this member alone, on all arguments.
+    """
+
+    argument: str
+    key: str
+    shape: Shape
+    required: bool
+    loose: bool = False
+    validate: Callable[[Mapping[str, Any]], object] | None = None
+    seen: bool = False
+
+
+@define(eq=False)
+class Class(Shape):
+    """An object that becomes an instance of a class.
+
+    A mirror knows keys by their exact names, and would skip `podIP` for `pod_ip`. So it refuses unknown keys, and `read`
+    learns what they are: another spelling of a member, or one to skip.
+
+    Attributes:
+        name: For messages.
+        construct: Takes the members as keyword arguments.
+        on_learned: Called when the mirror is out of date; None if the keys are known to be right.
+    """
+
+    name: str
+    construct: Callable[..., Any]
+    on_learned: Callable[[], None] | None
+    members: list[Member] = Factory(list)
+    _skipped: set[str] = Factory(set)
+    _warned: set[str] = Factory(set)
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        before, given = len(problems), self._absent()
+        found = self._decode(_members, raw, path, problems)
+        if found is None:
+            return None
+        keys = self._keys(found)
+        for member in self.members:
+            text, place = bytes(found.get(keys[member], b"")), (*path, keys[member])
+            if text not in {b"", NULL}:
+                given[member.argument] = member.shape.read(text, place, problems)
+            elif member.required and not member.shape.nullable:
+                problems.append(member.shape.expected.problem(text, place, MISSING))
+        if len(problems) > before:
+            return None
+        try:
+            return self.construct(**given)
+        except (MemoryError, RecursionError):
+            raise
+        except Exception as error:  # noqa: BLE001 - a validator of the class
+            reason, blamed = decode_errors.describe_refusal(error), self._blame(error, given)
+            if blamed is None:
+                problems.append(self.expected.problem(raw if path else b"", path, reason))
+            else:
+                problems.append(
+                    blamed.shape.expected.problem(bytes(found.get(keys[blamed], b"")), (*path, keys[blamed]), reason)
+                )
+            return None
+
+    def _absent(self) -> dict[str, Any]:
+        return {member.argument: None for member in self.members if member.required and member.shape.nullable}
+
+    def _keys(self, found: Mapping[str, Raw]) -> dict[Member, str]:
+        """Return the key of each member in one object, and learn from the others."""
+        keys = {member: member.key for member in self.members}
+        if self.on_learned is None:
+            return keys
+        for key in sorted(found.keys() - self._skipped - {*keys.values()}):
+            alike = [member for member in self.members if fold(key) in {fold(member.key), fold(member.argument)}]
+            if loose := [member for member in alike if member.loose]:
+                for member in loose:
+                    if bytes(found.get(keys[member], NULL)) == NULL:
+                        keys[member] = key
+                continue
+            if alike and alike[0].argument not in self._warned:
+                self._warned.add(alike[0].argument)
+                warn_of_spelling(self.name, alike[0].argument, alike[0].key, key)
+            if len(self._skipped) < _SKIPPED and _NAMEABLE.fullmatch(key):
+                self._skipped.add(key)
+                self.on_learned()
+        for member, key in keys.items():
+            if key in found and not member.seen:
+                member.seen = True
+                if key != member.key and _NAMEABLE.fullmatch(key) and all(key != one.key for one in self.members):
+                    member.key = key
+                    self.on_learned()
+        return keys
+
+    def _blame(self, error: Exception, given: Mapping[str, Any]) -> Member | None:
+        """Return the member whose own validator raises that error, or else the only one without which there is none."""
+        for member in self.members:
+            try:
+                if member.validate and member.argument in given:
+                    member.validate(given)
+            except Exception as again:  # noqa: BLE001 - as above
+                if decode_errors.describe(again) == decode_errors.describe(error):
+                    return member
+        suspects = []
+        for member in self.members:
+            if member.argument in given and not member.required:
+                with suppress(Exception):
+                    self.construct(**{name: value for name, value in given.items() if name != member.argument})
+                    suspects.append(member)
+        return suspects[0] if len(suspects) == 1 else None
+
+    def mirror(self, done: Mirrors) -> Mirror:  # noqa: D102
+        if self in done:
+            return done[self]
+        done[self] = super().mirror(done)  # for a class that contains itself
+        keys = [*(member.key for member in self.members), *self._skipped]
+        if not all(map(_NAMEABLE.fullmatch, keys)):
+            return done[self]
+        shapes = [one.shape.inner if isinstance(one.shape, Nullable) else one.shape for one in self.members]
+        mirrors = [shape.mirror(done) for shape in shapes]
+        hints = [*(hint for hint, _ in mirrors), *[Raw] * len(self._skipped)]
+        struct = msgspec.defstruct(
+            "Mirror",
+            [(f"f{n}", Raw if hint is Raw else Optional[hint], None) for n, hint in enumerate(hints)],  # noqa: UP045
+            rename={f"f{n}": key for n, key in enumerate(keys)},
+            forbid_unknown_fields=self.on_learned is not None,
+            gc=False,
+        )
+        steps = [(member.argument, make) for member, (_, make) in zip(self.members, mirrors, strict=True)]
+        construct, absent = self.construct, self._absent()
+
+        def make(mirrored: Any) -> Any:
+            given = absent.copy()
+            for (argument, one), value in zip(steps, astuple(mirrored)):  # noqa: B905 - the skipped keys come last
+                if value is not None:
+                    if one is None:
+                        given[argument] = value
+                    elif type(value) is not Raw or value != _RAW_NULL:
+                        given[argument] = one(value)
+            return construct(**given)
+
+        done[self] = struct, make
+        return struct, make
+
+
+_members = msgspec.json.Decoder(dict[str, Raw]).decode
+_RAW_NULL = Raw(NULL)
+
+
+def warn_of_spelling(cls: str, attribute: str, key: str, found: str) -> None:
+    """Say that a class which names its keys itself misses one."""
+    _log.warning(
+        "%s.%s reads the key %r, but an object has %r, whose value is lost. To fix it, name that key:"
+        " msgspec.field(name=%r), pydantic.Field(alias=%r), or metadata={'json': %r}",
+        *(cls, attribute, key, found, found, found, found),
+    )

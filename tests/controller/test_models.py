@@ -1,0 +1,203 @@
+"""Informers and controllers over a model."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import pickle
+from datetime import timedelta
+from typing import Any
+
+import attrs
+import pytest
+from kubernetes_asyncio.client import V1ConfigMap
+from prometheus_client import CollectorRegistry
+
+from informer import (
+    Added,
+    InformerFactory,
+    InformerOptions,
+    KubeObject,
+    Metadata,
+    Quarantined,
+    QuarantinedError,
+    QuarantinedObject,
+    Removed,
+    Updated,
+    checks,
+)
+from informer.controller import Context, Manager
+from informer.testing import FakeApiServer
+from tests.controller.operating import CONFIG_MAPS, EVENTS, WEBSITES, config_map, website
+
+
+@attrs.define
+class Spec:
+    domain: str
+    refresh_period: timedelta | None = None
+
+
+@attrs.define
+class Website:
+    metadata: Metadata
+    spec: Spec
+
+
+@attrs.define
+class OnlySpec:
+    spec: Spec
+
+
+def manager_of(api: Any) -> Manager:
+    options = InformerOptions(registry=CollectorRegistry())
+    return Manager("websites", api=api, leader_election=False, port=None, handle_signals=False, options=options)
+
+
+async def test_readers_get_instances(server: FakeApiServer) -> None:
+    """When an informer has a model, each way to read it should bring instances, and a bad object should be withheld."""
+    server.create(WEBSITES, website("a", refreshPeriod="10m"))
+    server.create(WEBSITES, website("b", refreshPeriod="1"))
+    server.create(WEBSITES, website("c", size="big"))
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        sites = factory.informer(WEBSITES, model=OnlySpec, checks=[checks.quantity("spec.size")])
+        by_domain = sites.add_index("domain", lambda site: [site.spec.domain])
+        heard: list[Any] = []
+        sites.add_handler(on_change=heard.append)
+        await factory.wait_for_sync()
+        first, lister = OnlySpec(Spec("a.test", timedelta(minutes=10))), sites.lister
+        assert lister["shop/a"] == lister.get("a", namespace="shop") == first
+        assert lister.list(namespace="shop") == by_domain["a.test"] == [*lister.values()] == [first]
+        assert [entry.problems[0].path_text for entry in lister.withheld()] == ["spec.refreshPeriod", "spec.size"]
+        async with sites.changes() as changes:
+            assert await anext(changes) == Added(first, initial=True)
+
+        second = OnlySpec(Spec("new.test", timedelta(minutes=10)))
+        server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop")
+        assert await sites.wait_until("shop/a", lambda site: site.spec.domain == "new.test") == second
+        await sites.relist()
+        server.patch(WEBSITES, "a", {"spec": {"domain": 5}}, namespace="shop")
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+    assert heard[2:4] == [Added(first, initial=True), Updated(first, second, resync=False)]
+    assert (type(heard[4]), heard[4].old) == (Quarantined, second)
+    assert heard[5:] == [Removed(second, final_state_unknown=True)]
+
+
+async def test_mistakes(server: FakeApiServer) -> None:
+    """When a model cannot work as it is asked for, `informer()` should say so, and start nothing."""
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        with pytest.raises(TypeError, match="model= or decode=, not both"):
+            factory.informer(WEBSITES, model=Website, decode=dict)
+        with pytest.raises(TypeError, match="model= takes"):
+            factory.informer(WEBSITES, model=dict)
+        with pytest.raises(ValueError, match="Website needs spec, and with metadata_only"):
+            factory.informer(WEBSITES, model=Website, metadata_only=True)
+        assert factory.informers == []
+        assert factory.informer(WEBSITES, model=Website) is factory.informer(WEBSITES, model=Website)
+        with pytest.raises(ValueError, match="with other model"):
+            factory.informer(WEBSITES)
+
+
+async def story(typed: bool, selector: str) -> tuple[list[str], list[str]]:
+    """The calls and the requests of one operator that uses all that a controller offers."""
+    calls: list[str] = []
+
+    def domain(site: Any) -> str:
+        return site.spec.domain if typed else site["spec"]["domain"]
+
+    def named_by(one: Any) -> list[str]:
+        return [f"shop/{name}" for name in (one.data if typed else one["data"]).get("sites", "").split()]
+
+    async def reconcile(site: Any, context: Context) -> None:
+        calls.append(f"reconcile {domain(site)} {context.object.metadata.finalizers}")
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": context.object.name}, "data": {"domain": domain(site)}})
+        await context.patch_status({"domain": domain(site)})
+
+    async def finalize(site: Any, context: Context) -> None:
+        calls.append(f"finalize {site.key if isinstance(site, QuarantinedObject) else domain(site)}")
+        await context.delete(CONFIG_MAPS, context.key.rpartition("/")[2])
+
+    async with FakeApiServer([WEBSITES, CONFIG_MAPS, EVENTS]) as server, server.api_client() as api:
+        for name in "abc":
+            server.create(WEBSITES, website(name))
+        async with manager_of(api) as manager:
+            reading = {"model": OnlySpec} if typed else {"checks": [checks.duration("spec.refreshPeriod")]}
+            sites = manager.factory.informer(WEBSITES, label_selector=selector, **reading)
+            maps = manager.factory.informer(CONFIG_MAPS, **({"model": V1ConfigMap} if typed else {}))
+            controller = manager.controller(sites, reconcile, changed=domain, workers=1).owns(maps)
+            controller.watches(maps, named_by, changed=named_by).finalizer("a.test/f", finalize, unselected=True)
+            controller.on_deleted(lambda site: calls.append(f"deleted {domain(site)}"))
+            running = asyncio.create_task(manager.run())
+            for step in (
+                lambda: server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop"),
+                lambda: server.patch(WEBSITES, "a", {"spec": {"other": 1}}, namespace="shop"),
+                lambda: server.patch(CONFIG_MAPS, "a", {"data": {"domain": "spoilt"}}, namespace="shop"),
+                lambda: server.create(CONFIG_MAPS, config_map("list", namespace="shop") | {"data": {"sites": "b"}}),
+                lambda: server.delete(WEBSITES, "a", namespace="shop"),
+                lambda: server.patch(WEBSITES, "b", {"spec": {"refreshPeriod": "1"}}, namespace="shop"),
+                lambda: server.delete(WEBSITES, "b", namespace="shop"),
+                lambda: server.patch(WEBSITES, "c", {"metadata": {"labels": {"out": "1"}}}, namespace="shop"),
+                lambda: server.delete(WEBSITES, "c", namespace="shop"),
+                manager.stop,
+            ):
+                await asyncio.sleep(10)
+                if asyncio.iscoroutine(result := step()):
+                    await result
+            await running
+        return calls, sorted(f"{one.method} {one.path}" for one in server.requests)
+
+
+@pytest.mark.parametrize("selector", ["", "!out"])
+async def test_the_same_as_without_a_model(selector: str) -> None:
+    """When an operator is written with models, it should be called as one without is, and send the same requests."""
+    calls, requests = await story(True, selector)
+    assert (calls, requests) == await story(False, selector)
+    assert calls[0] == "reconcile a.test ('a.test/f',)"
+    assert [call for call in calls if not call.startswith("reconcile")] == [
+        *("finalize new.test", "deleted new.test", "finalize shop/b", "deleted b.test"),
+        *(("deleted c.test", "finalize c.test") if selector else ("finalize c.test", "deleted c.test")),
+    ]
+
+
+async def test_each_run_has_its_own_copy(server: FakeApiServer) -> None:
+    """When a run changes its instance, neither the cache nor the next run should see that."""
+    server.create(WEBSITES, website(extra=1))
+    seen: list[tuple[str, KubeObject]] = []
+
+    async def reconcile(site: Website, context: Context) -> None:
+        seen.append((site.spec.domain, context.object))
+        site.spec.domain = "changed"
+
+    async with server.api_client() as api, manager_of(api) as manager:
+        sites = manager.factory.informer(WEBSITES, model=Website)
+        controller = manager.controller(sites, reconcile)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        controller.add("shop/a")
+        await asyncio.sleep(5)
+        assert [sites.lister["shop/a"].spec.domain, *(domain for domain, _ in seen)] == ["a.test"] * 3
+        await manager.stop()
+        await running
+    whole = seen[0][1]
+    assert whole["spec"]["extra"] == 1
+    assert whole == copy.copy(whole) == pickle.loads(pickle.dumps(whole)) == KubeObject.parse(whole.raw)
+
+
+async def test_the_object_of_a_withheld_run(server: FakeApiServer) -> None:
+    """When a finalizer runs for a withheld object, `context.object` should raise as a lister does."""
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", "finalizers": ["a.test/f"]}})
+    server.delete(WEBSITES, "a", namespace="shop")
+    seen = []
+
+    async def finalize(site: Website | QuarantinedObject, context: Context) -> None:
+        with pytest.raises(QuarantinedError):
+            _ = context.object
+        seen.append(site.summary)
+
+    async with server.api_client() as api, manager_of(api) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, model=Website), finalize).finalizer("a.test/f", finalize)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        await manager.stop()
+        await running
+    assert seen == ["spec: required and missing (expected: an object)"]

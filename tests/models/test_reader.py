@@ -1,0 +1,461 @@
+"""What a model accepts, what it refuses, and how it says so."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import importlib
+import json
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
+
+import attrs
+import msgspec
+import pytest
+
+from informer import Duration, KubeObject, Metadata, Quantity, Resource
+from informer.models.reader import Reader
+from tests.clients import CLIENTS
+from tests.models.reading import REQUIRED, THINGS, each_library, make, named, problems, read, thing
+
+S = TypeVar("S")
+Name = NewType("Name", str)
+POD = (Path(__file__).parents[1] / "bench/pod.json").read_bytes()
+own_naming = pytest.mark.parametrize("library", ["msgspec", "pydantic"])
+our_naming = pytest.mark.parametrize("library", ["attrs", "dataclass"])
+
+
+class Mode(enum.Enum):
+    REPLACE = "Replace"
+    IN_PLACE = "InPlace"
+
+
+@attrs.frozen
+class Tree:
+    leaf_name: str = ""
+    children: list[Tree] = attrs.Factory(list)
+    by_name: dict[str, Tree] = attrs.Factory(dict)
+
+
+@dataclasses.dataclass
+class Cat:
+    type: Literal["cat"]
+    lives: int = 9
+
+
+@dataclasses.dataclass
+class Dog:
+    type: Literal["dog", "puppy"]
+    good_boy: bool = True
+
+
+@attrs.frozen
+class Wrapper(Generic[S]):
+    spec: S
+    others: Sequence[S] = ()
+
+
+@attrs.frozen
+class Cats(Wrapper[Cat]):
+    pass
+
+
+class Loose(TypedDict):
+    cat: Cat
+
+
+class Opaque:
+    pass
+
+
+def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+
+
+# ---------------------------------------------------------------------- what a model can be
+
+
+@each_library
+def test_a_whole_object(library: str) -> None:
+    """When an object has each kind of value, the instance should have them all."""
+    spec = make(
+        library,
+        "Spec",
+        max_surge=(int | str, 0),
+        mode=(Mode, REQUIRED),
+        drain=(Duration | Literal["Never"], "Never"),
+        limits=(dict[str, Quantity], REQUIRED),
+        since=(datetime | None, None),
+        zones=(tuple[Name, ...], ()),
+    )
+    model = make(library, metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED), others=(list[spec], REQUIRED))
+    given = {"maxSurge": "5%", "mode": "InPlace", "drain": "1h30m", "limits": {"a/gpu": 2, "memory": "1Gi"}}
+    metadata = {"name": "a", "namespace": "shop", "resourceVersion": "7", "labels": {"a": "b"}, "managedFields": []}
+    other = {"mode": "Replace", "limits": {}, "drain": "Never", "since": "2030-01-31T12:00:00Z", "zones": ["a"]}
+    found = read(model, {"metadata": metadata, "spec": given, "others": [other]})
+    assert found.metadata == Metadata(name="a", namespace="shop", resource_version="7", labels={"a": "b"})
+    assert found.metadata.key == "shop/a"
+    assert (found.spec.max_surge, found.spec.mode, found.spec.drain) == ("5%", Mode.IN_PLACE, timedelta(minutes=90))
+    assert {name: repr(value) for name, value in found.spec.limits.items()} == {
+        "a/gpu": "Quantity('2')",
+        "memory": "Quantity('1Gi')",
+    }
+    (second,) = found.others
+    assert (second.drain, second.since, second.zones) == ("Never", datetime(2030, 1, 31, 12, tzinfo=UTC), ("a",))
+
+
+def test_a_class_that_contains_itself() -> None:
+    """When a class is recursive, it should be read and checked at any depth."""
+    value = {"children": [{"byName": {"x": {"leafName": "deep", "children": None}}}]}
+    assert read(Tree, value) == Tree(children=[Tree(by_name={"x": Tree("deep")})])
+    assert named(Tree, {"children": [{}, {"byName": {"x": {"leafName": 5}}}]}) == [
+        ("children[1].byName.x.leafName", "5")
+    ]
+
+
+def test_libraries_inside_each_other() -> None:
+    """When a class of one library has one of another, each should be read by its own rules."""
+    from kubernetes_asyncio.client import V1Toleration
+
+    inner = {library: (make(library, node_name=(str, "")), REQUIRED) for library in ("msgspec", "pydantic", "attrs")}
+    model = make("dataclass", toleration=(V1Toleration, REQUIRED), **inner)
+    value = {"toleration": {"tolerationSeconds": 5}} | {library: {"nodeName": library} for library in inner}
+    found = read(model, value)
+    assert [getattr(found, library).node_name for library in inner] == [*inner]
+    assert found.toleration == V1Toleration(toleration_seconds=5)
+    assert named(model, value | {"pydantic": {"nodeName": 5}}) == [("pydantic.nodeName", "5")]
+
+
+def test_generic_classes() -> None:
+    """When a class has type arguments, also by its base, they should count."""
+    value = {"spec": {"type": "cat"}, "others": [{"type": "cat", "lives": 1}]}
+    assert read(Cats, value) == Cats(Cat("cat"), [Cat("cat", 1)])
+    assert read(Wrapper[Cat], value).spec == Cat("cat")
+    assert named(Wrapper[int], {"spec": "5"}) == [("spec", '"5"')]
+
+
+def test_a_union_of_classes() -> None:
+    """When a Literal or a tag tells the classes of a union apart, it should choose the class, and a problem should be that class's."""
+    model = make("attrs", pet=(Cat | Dog | str | None, None))
+    assert read(model, {"pet": {"type": "puppy", "goodBoy": False}}).pet == Dog("puppy", good_boy=False)
+    assert read(model, {"pet": "fish"}).pet == "fish"
+    assert named(model, {"pet": {"type": "cat", "lives": "9"}}) == [("pet.lives", '"9"')]
+    assert named(model, {"pet": {"type": "cow"}}) == [("pet.type", '"cow"')]
+    assert named(model, {"pet": {}}) == [("pet.type", "")]
+    one, other = (msgspec.defstruct(name, [("size", int)], tag=True) for name in ("One", "Other"))
+    assert read(make("msgspec", it=(one | other, REQUIRED)), {"it": {"type": "Other", "size": 1}}).it == other(1)
+
+
+def test_what_msgspec_offers() -> None:
+    """When a Struct uses limits, factories, UNSET or Raw, they should work as they do with msgspec alone."""
+
+    class Fancy(msgspec.Struct):
+        size: Annotated[int, msgspec.Meta(ge=1)] = 1
+        cats: Annotated[list[Cat], msgspec.Meta(max_length=1)] = msgspec.field(default_factory=list)
+        maybe: int | msgspec.UnsetType = msgspec.UNSET
+        later: msgspec.Raw = msgspec.Raw(b"0")
+
+    assert read(Fancy, {"later": [1]}) == Fancy(later=msgspec.Raw(b"[1]"))
+    assert [path for path, _ in named(Fancy, {"size": 0, "cats": [{"type": "cat"}] * 2})] == ["size", "cats"]
+
+
+def test_what_attrs_offers() -> None:
+    """When attributes are private, computed or converted, the constructor should get what it asks for."""
+
+    def words(text: str) -> list[str]:
+        return text.split()
+
+    @attrs.define
+    class Fancy:
+        _secret_name: str
+        zones: list[str] = attrs.field(converter=words)
+        cats: tuple[Cat, ...] = attrs.field(converter=tuple)
+        computed: Opaque | None = attrs.field(init=False, default=None)
+
+    value = {"secretName": "s", "zones": "a b", "cats": [{"type": "cat"}]}
+    assert read(Fancy, value) == Fancy("s", "a b", [Cat("cat")])
+
+
+@pytest.mark.parametrize(
+    ("hint", "why"),
+    [
+        (Opaque, "Opaque is no model"),
+        (list[dict[str, Opaque | None]], "Opaque is no model"),
+        (Callable[[], int], "Callable is no model"),
+        ("Nowhere", "name 'Nowhere' is not defined"),
+        (Tree | Cat, "nothing tells the classes"),
+        (list[int] | list[Cat], "only one kind of list"),
+        (Loose, "Cat stands in a tuple or TypedDict"),
+        (dict[Cat, int], "Cat stands in"),
+        (set[list[int]], "cannot be hashed"),
+    ],
+)
+def test_a_class_that_cannot_work(hint: Any, why: str) -> None:
+    """When no object could be read into an attribute, a TypeError should name it."""
+    model = make("attrs", spec=(make("dataclass", "Spec", odd_one=(hint, None)), REQUIRED))
+    with pytest.raises(TypeError, match=rf"Spec\.odd_one .*{why}"):
+        Reader(model, THINGS)
+
+
+def test_other_things_that_cannot_work() -> None:
+    """When it is no model, or cannot be made of its attributes, a TypeError should say so."""
+
+    @dataclasses.dataclass
+    class NeedsMore:
+        database: dataclasses.InitVar[str]
+
+    for model, why in [
+        (dict, "model= takes an attrs class"),
+        (json.loads, "a function is passed as decode="),
+        (Cat("cat"), "not a Cat"),
+        (NeedsMore, "NeedsMore cannot be made .*database"),
+        (make("attrs", a_b=(int, 0), aB=(int, 0)), r"Thing\.aB .* the key 'aB'"),
+        (make("pydantic", odd_one=("Nowhere", None)), r"Thing\.odd_one cannot be resolved"),
+    ]:
+        with pytest.raises(TypeError, match=why):
+            Reader(model, THINGS)
+
+
+@each_library
+def test_kind_and_api_version(library: str) -> None:
+    """When a LIST leaves kind and apiVersion out of its items, a model should have them as it does in a watch."""
+    reader = Reader(make(library, kind=(str, REQUIRED), api_version=(str, REQUIRED)), Resource.parse("jobs.v1.batch"))
+    found = reader.read(thing({"metadata": {}}))
+    assert (found.kind, found.api_version) == ("Job", "batch/v1")
+    assert reader.read(thing({"kind": "PartialObjectMetadata"})).kind == "PartialObjectMetadata"
+
+
+# ---------------------------------------------------------------------- problems
+
+
+@each_library
+def test_every_bad_field_is_named(library: str) -> None:
+    """When several values are bad, each should be named as Kubernetes spells it, with the JSON type that would be right."""
+    spec = make(library, drain_timeout=(Duration, REQUIRED), max_pods=(dict[str, int], REQUIRED), name=(str, REQUIRED))
+    value = {"spec": {"drainTimeout": "1", "maxPods": {"a": 1, "b/c": "2", "d": "3"}}}
+    found = problems(make(library, spec=(spec, REQUIRED)), value)
+    assert [(one.path_text, one.value, one.expected_types) for one in found] == [
+        ("spec.drainTimeout", '"1"', ("string",)),
+        ('spec.maxPods["b/c"]', '"2"', ("integer",)),
+        ("spec.maxPods.d", '"3"', ("integer",)),
+        ("spec.name", "", ("string",)),
+    ]
+    assert "not a duration: missing unit" in found[0].reason
+
+
+def test_a_validator_of_attrs() -> None:
+    """When the validator or converter of an attribute refuses its value, that field should be named."""
+
+    @attrs.frozen
+    class Spec:
+        min_size: int = attrs.field(validator=attrs.validators.ge(0))
+        max_size: int = attrs.field()
+        mode: str = attrs.field(default="Replace", converter=Mode)
+
+        @max_size.validator
+        def _in_order(self, _attribute: object, value: int) -> None:
+            if value < self.min_size:
+                raise ValueError("less than minSize")
+
+    model = make("attrs", spec=(Spec, REQUIRED))
+    (problem,) = problems(model, {"spec": {"minSize": -1, "maxSize": 1}})
+    assert str(problem) == "spec.minSize is -1: 'min_size' must be >= 0: -1 (expected: an integer)"
+    assert named(model, {"spec": {"minSize": 2, "maxSize": 1}}) == [("spec.maxSize", "1")]
+    assert named(model, {"spec": {"minSize": 0, "maxSize": 1, "mode": "x"}}) == [("spec.mode", '"x"')]
+
+
+@pytest.mark.parametrize("decorate", [dataclasses.dataclass, None], ids=["dataclass", "msgspec"])
+def test_a_validator_of_the_whole_class(decorate: Any) -> None:
+    """When `__post_init__` refuses, the one field that causes it should be named, or else the object that has them."""
+
+    class Spec(*(() if decorate else (msgspec.Struct,))):
+        low: int = 0
+        high: int = 9
+
+        def __post_init__(self) -> None:
+            if not 0 <= self.low <= self.high:
+                raise ValueError("out of order")
+
+    model = make("attrs", spec=(decorate(Spec) if decorate else Spec, REQUIRED))
+    assert named(model, {"spec": {"low": -1, "high": 5}}) == [("spec.low", "-1")]
+    assert named(model, {"spec": {"low": 6, "high": 5}}) == [("spec", '{"low": 6, "high": 5}')]
+
+
+def test_validators_of_pydantic() -> None:
+    """When a pydantic model has validators, they should get the JSON values, and what they refuse should be named."""
+    pydantic = pytest.importorskip("pydantic")
+
+    class Spec(pydantic.BaseModel):
+        since: datetime
+        size: Annotated[int, pydantic.BeforeValidator(lambda text: int(text.removesuffix("x")))]
+        count: int = pydantic.Field(0, ge=0)
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def _renamed(cls, value: Any) -> Any:
+            return {"size": value.get("oldSize"), **value}
+
+    value = {"since": "2030-01-31T12:00:00Z", "oldSize": "5x"}
+    assert read(Spec, value).size == 5
+    assert named(Spec, value | {"count": -1}) == [("count", "-1")]
+    assert named(Spec, value | {"count": "1"}) == [("count", '"1"')]
+
+
+def test_a_union_in_pydantic() -> None:
+    """When a bad value lies in a branch of a union, its path should not have pydantic's name for that branch."""
+    pydantic = pytest.importorskip("pydantic")
+    cat = make("pydantic", "Cat", type=(Literal["cat"], REQUIRED), lives=(int, 9))
+    dog = make("pydantic", "Dog", type=(Literal["dog"], REQUIRED), name=(str, REQUIRED))
+    model = make("pydantic", pet=(Annotated[cat | dog, pydantic.Field(discriminator="type")], REQUIRED))
+    assert named(model, {"pet": {"type": "cat", "lives": "9"}}) == [("pet.lives", '"9"')]
+    assert named(model, {"pet": {"type": "dog"}}) == [("pet.name", "")]
+
+
+# ---------------------------------------------------------------------- spelling
+
+SPELLINGS = {
+    "node_name": "nodeName",
+    "pod_ip": "podIP",
+    "provider_id": "providerID",
+    "client_id": "clientId",
+    "pod_cidrs": "podCIDRs",
+    "use_ipv6": "useIPv6",
+    "open_api_v3_schema": "openAPIV3Schema",
+    "port": "Port",
+    "continue_": "continue",
+    "snake_case": "snake_case",
+    "hostPID": "hostPID",
+}
+
+
+@our_naming
+def test_spellings(library: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a key differs from its attribute by case and underscores, it should be found, also first in a later object."""
+    reader = Reader(make(library, **dict.fromkeys(SPELLINGS, (str, ""))), THINGS)
+    reader.read(thing({"unknown": 1}))
+    for _ in range(2):
+        for name, key in SPELLINGS.items():
+            assert getattr(reader.read(thing({key: "it"})), name) == "it"
+    assert reader.read(thing({"podIp": "other"})).pod_ip == "other"
+    assert reader.read(thing({"podIP": "right", "PODIP": "other"})).pod_ip == "right"
+    assert warnings(caplog) == []
+
+
+def test_spellings_among_endless_keys() -> None:
+    """When objects have more unknown keys than a reader remembers, or keys with quotes, it should still lose no value."""
+    reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
+    reader.read(thing({f'key{n}"' * (n % 2) + str(n): n for n in range(500)}))
+    assert reader.read(thing({"new": 1, "podIP": "it"})).pod_ip == "it"
+
+
+def test_a_key_said_outright(caplog: pytest.LogCaptureFixture) -> None:
+    """When the metadata of an attribute names its key, only that one should be read."""
+
+    @attrs.frozen
+    class One:
+        ref: str = attrs.field(default="", metadata={"json": "$ref"})
+
+    @dataclasses.dataclass
+    class Other:
+        ref: str = dataclasses.field(default="", metadata={"json": 'a"b'})
+
+    assert read(One, {"$ref": "it"}).ref == read(Other, {'a"b': "it"}).ref == "it"
+    assert read(One, {"ref": "it"}).ref == ""
+    assert len(warnings(caplog)) == 1
+
+
+@own_naming
+def test_a_missed_key(library: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a class that names its own keys misses one by its spelling, one warning should have the fix."""
+    reader = Reader(make(library, pods=(list[make(library, "Status", pod_ip=(str, ""))], REQUIRED)), THINGS)
+    reader.read(thing({"pods": [{"other": 1}]}))
+    assert warnings(caplog) == []
+    for _ in range(3):
+        assert reader.read(thing({"pods": [{"podIP": "secret"}]})).pods[0].pod_ip == ""
+    (text,) = warnings(caplog)
+    assert text.startswith("Status.pod_ip reads the key 'podIp', but an object has 'podIP'")
+    assert "msgspec.field(name='podIP'), pydantic.Field(alias='podIP')" in text
+
+
+@own_naming
+def test_a_timedelta_of_another_library(library: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When msgspec or pydantic would read a timedelta as ISO 8601, it should stay so, and a warning should name Duration."""
+    reader = Reader(make(library, timeout=(timedelta | None, None)), THINGS)
+    assert reader.read(thing({"timeout": "PT60S"})).timeout == timedelta(minutes=1)
+    (text,) = warnings(caplog)
+    assert text.startswith("Thing.timeout is a timedelta")
+    assert "informer.Duration" in text
+
+
+@our_naming
+def test_a_timedelta(library: str) -> None:
+    """When an attribute is a timedelta, it should be read as Go reads a duration."""
+    model = make(library, node_drain_timeout=(timedelta | None, None), other=(str | timedelta, ""))
+    found = read(model, {"nodeDrainTimeout": "10m", "other": "1s"})
+    assert (repr(found.node_drain_timeout), found.other) == ("Duration.parse('10m0s')", timedelta(seconds=1))
+    for bad in ("1d", "1", 1, "PT10M"):
+        assert named(model, {"nodeDrainTimeout": bad}) == [("nodeDrainTimeout", json.dumps(bad))]
+
+
+# ---------------------------------------------------------------------- as in Go
+
+
+@each_library
+def test_null_is_absent(library: str) -> None:
+    """When a value is null, it should be as if the key were not there; but inside untyped data it should stay."""
+    model = make(
+        library,
+        size=(int, 3),
+        limit=(int | None, 4),
+        pointer=(int | None, REQUIRED),
+        wait=(Duration, Duration(1)),
+        labels=(Mapping[str, str] | None, None),
+        free=(dict[str, Any] | None, None),
+    )
+    value = {"size": None, "limit": None, "wait": None, "labels": {"a": None}, "free": {"a": None, "b": {"c": None}}}
+    found = read(model, value)
+    assert (found.size, found.limit, found.pointer, found.wait, found.labels) == (3, 4, None, timedelta(1), {})
+    assert found.free == value["free"]
+    assert named(make(library, size=(int, REQUIRED)), {"size": None}) == [("size", "null")]
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [(int, "5"), (int, True), (int, 5.5), (float, "5"), (str, 5), (bool, "true"), (bool, 1), (datetime, 5)],
+)
+def test_no_conversions(library: str, hint: type, value: Any) -> None:
+    """When a value has another JSON type, it should be refused and not converted."""
+    assert named(make(library, it=(hint, REQUIRED)), {"it": value}) == [("it", json.dumps(value))]
+
+
+def test_unknown_fields() -> None:
+    """When a class forbids unknown fields, an object with a newer field should still be read."""
+    pydantic = pytest.importorskip("pydantic")
+    strict = pydantic.create_model("Strict", __config__={"extra": "forbid"}, size=(int, 0))
+    keeping = pydantic.create_model("Keeping", __config__={"extra": "allow"}, inner=(list[strict], ...))
+    found = read(keeping, {"inner": [{"size": 1, "newer": 2}], "newer": 3})
+    assert (found.inner[0].size, found.newer) == (1, 3)
+    assert (
+        read(msgspec.defstruct("Strict", [("size", int)], forbid_unknown_fields=True), {"size": 1, "new": 2}).size == 1
+    )
+
+
+@pytest.mark.parametrize("package", CLIENTS)
+def test_classes_of_the_clients(package: str) -> None:
+    """When the model is a client's class, the instance should be the client's own, and a required field may be missing."""
+    client = importlib.import_module(f"{package}.client")
+    pod = Reader(client.V1Pod, Resource.parse("pods.v1")).read(KubeObject.parse(POD))
+    assert isinstance(pod.spec.containers[0], client.V1Container)
+    assert pod.status.pod_ip == json.loads(POD)["status"]["podIP"]
+    if package == "kubernetes.aio":
+        assert pod == client.V1Pod.from_json(POD)
+    event = read(client.EventsV1Event, {"eventTime": None, "note": "hello", "regarding": {"apiVersion": "v1"}})
+    assert (event.event_time, event.note, event.regarding.api_version) == (None, "hello", "v1")
+    bad = {"spec": {"containers": [{"ports": [{"containerPort": "80"}]}]}}
+    assert named(client.V1Pod, bad) == [("spec.containers[0].ports[0].containerPort", '"80"')]
+    schema = read(client.V1JSONSchemaProps, {"not": {"$ref": "a", "properties": {"b": {"type": "string"}}}})
+    assert schema.to_dict(serialize=True)["not"]["properties"]["b"]["type"] == "string"

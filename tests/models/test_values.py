@@ -1,0 +1,146 @@
+"""`Duration`, `Quantity` and `Metadata` as values."""
+
+from __future__ import annotations
+
+import copy
+import json
+import pickle
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from fractions import Fraction
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from informer import Duration, Metadata, Quantity, checks
+from informer.models.reader import Reader, UnfitError
+from tests.models.reading import REQUIRED, THINGS, each_library, make, thing
+
+DATA = Path(__file__).parents[1] / "data"
+DURATIONS = json.loads((DATA / "go_duration_table.json").read_text())
+QUANTITIES = json.loads((DATA / "server_formats.json").read_text())["quantity"]
+
+
+def test_durations_of_go() -> None:
+    """When Go has read a text, `Duration` should have the same value to the microsecond, or refuse it too."""
+    for row in DURATIONS:
+        if row["ok"]:
+            assert Duration.parse(row["input"]) // timedelta(microseconds=1) == int(Fraction(row["ns"], 1000)), row
+        else:
+            with pytest.raises(ValueError, match="not a duration"):
+                Duration.parse(row["input"])
+
+
+@pytest.mark.parametrize("text", ["0s", "1µs", "1.5ms", "999ms", "1s", "1.000001s", "10m0s", "1h0m0s", "-48h30m0.5s"])
+def test_text_of_a_duration(text: str) -> None:
+    """When a duration is written, it should look as Go writes it."""
+    assert str(Duration.parse(text)) == f"{Duration.parse(text)}" == text
+
+
+@given(st.timedeltas(timedelta(days=-100_000), timedelta(days=100_000)))
+def test_durations_come_back(value: timedelta) -> None:
+    """When a duration is written and read again, it should be the same."""
+    assert Duration.parse(str(Duration.of(value))) == value
+
+
+def test_arithmetic_of_durations() -> None:
+    """When a duration is computed with, the result should be a Duration wherever it is a timedelta."""
+    one, plain = Duration.parse("1h"), timedelta(minutes=40)
+    results = [one + plain, plain + one, one - plain, plain - one, one * 2, 0.5 * one, one / 4, one // 4, one % plain]
+    results += [-one, +one, abs(-one), divmod(one, plain)[1], copy.deepcopy(one), pickle.loads(pickle.dumps(one))]
+    assert {type(result) for result in results} == {Duration}
+    minutes = [result / timedelta(minutes=1) for result in results]
+    assert minutes == [100, 100, 20, -20, 120, 30, 15, 15, 20, -60, 60, 60, 20, 60, 60]
+    start = datetime(2030, 1, 1, tzinfo=UTC)
+    assert one + start == start + one == start.replace(hour=1)
+
+
+@pytest.mark.parametrize(
+    ("text", "value", "written"),
+    [
+        ("1.5Gi", 3 * 2**29, "1536Mi"),
+        ("1024Mi", 2**30, "1Gi"),
+        ("0.1", Fraction(1, 10), "100m"),
+        ("-1500m", Fraction(-3, 2), "-1500m"),
+        ("12e6", 12_000_000, "12e6"),
+        ("1000", 1000, "1k"),
+        ("0.5Ki", 512, "512"),
+        ("0.1n", Fraction(1, 10**9), "1n"),
+        ("100Ei", 2**63 - 1, "9223372036854775807"),
+        ("123456789012345678901234567890123", 123456789012345678901234567890123, "123456789012345678901234567890123"),
+        ("0Mi", 0, "0"),
+    ],
+)
+def test_quantities(text: str, value: Fraction, written: str) -> None:
+    """When a quantity is read, it should be that exact number, and be written as Kubernetes writes it."""
+    quantity = Quantity.parse(text)
+    assert (quantity, hash(quantity), str(quantity), f"{quantity}") == (value, hash(value), written, written)
+    assert repr(pickle.loads(pickle.dumps(quantity))) == repr(copy.deepcopy(quantity)) == repr(Quantity(text))
+
+
+def test_arithmetic_of_quantities() -> None:
+    """When a quantity is computed with, the result should be an exact Quantity in the same notation."""
+    memory, cpu = Quantity("1Gi"), Quantity("100m")
+    results = [memory + Quantity("512Mi"), memory - 1024, memory * 0.5, 3 * cpu, cpu / 3, -cpu, abs(-memory), 1 - cpu]
+    results += [
+        sum([memory, memory]),
+        sum([cpu] * 10),
+        Decimal(1) + cpu,
+        Quantity("1e30") + cpu,
+        memory // 1,
+        memory % 1000,
+    ]
+    assert {type(result) for result in results} == {Quantity}
+    assert [str(result) for result in results[:11]] == [
+        *("1536Mi", "1048575Ki", "512Mi", "300m", "33333334n", "-100m", "1Gi", "900m", "2Gi", "1", "1100m"),
+    ]
+    assert results[11] == 10**30 + Fraction(1, 10)
+    assert cpu < Quantity(0.2) < 1 < memory
+    assert (int(memory), float(cpu), f"{cpu:.2f}") == (2**30, 0.1, "0.10")
+    with pytest.raises(TypeError):
+        memory + "1Gi"
+    with pytest.raises(ValueError, match="not a quantity"):
+        memory * float("nan")
+
+
+def test_a_huge_quantity() -> None:
+    """When a quantity has two billion digits, it should compare, add and print at once."""
+    huge = Quantity("1e2000000001")
+    assert huge + 1 > huge > Quantity("1Ei") > Quantity("1e-2000000000") == Quantity("1n")
+    assert str(huge) == "1e2000000001"
+    with pytest.raises(OverflowError):
+        int(huge)
+
+
+@each_library
+def test_the_same_as_checks(library: str) -> None:
+    """When `checks` accepts a value, a model should, and not otherwise."""
+    texts = [row["input"] for row in DURATIONS] + QUANTITIES["accepted"][::3] + QUANTITIES["refused"][::3]
+    for hint, check in ((Duration, checks.duration("it")), (Quantity, checks.quantity("it"))):
+        reader = Reader(make(library, it=(hint, REQUIRED)), THINGS)
+        for value in [*texts, 0, 5, 1.5, 1e30, True, [], {}]:
+            try:
+                found = type(reader.read(thing({"it": value})).it)
+            except UnfitError:
+                found = None
+            assert found is (None if [*check(thing({"it": value}))] else hint), value
+
+
+def test_pydantic_alone() -> None:
+    """When pydantic is used without an informer, it should make, write and describe the three types."""
+    model = make("pydantic", metadata=(Metadata, REQUIRED), wait=(Duration, REQUIRED), size=(Quantity, REQUIRED))
+    made = model(metadata={"name": "a"}, wait=timedelta(minutes=90), size="1024Mi")
+    written = json.loads(made.model_dump_json())
+    assert (written["metadata"]["name"], written["wait"], written["size"]) == ("a", "1h30m0s", "1Gi")
+    assert model.model_validate_json(made.model_dump_json()) == model(**made.model_dump()) == made
+    assert model.model_json_schema()["properties"]["wait"]["type"] == "string"
+
+
+def test_metadata() -> None:
+    """When metadata is shown, it should leave out the values of annotations, where kubectl keeps a whole Secret."""
+    metadata = Metadata(name="a", annotations={"applied": "secret"})
+    assert repr(metadata).startswith("Metadata(")
+    assert "secret" not in repr(metadata)
+    assert {metadata: 1}[pickle.loads(pickle.dumps(metadata))] == 1
