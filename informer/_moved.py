@@ -50,7 +50,7 @@ _MOVED = {
         "leaderelection": "leaderelection.elector",
         "lease": "leaderelection.lease",
         "managed_fields": "writes.managed_fields",
-        "merge_patch": "writes.merge_patch",
+        "merge_patch": "writes.merge_patch writes.encoder",
         "owner_references": "writes.owner_references",
         "ownership": "writes.ownership",
         "patch": "writes.patch",

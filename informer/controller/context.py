@@ -9,7 +9,8 @@ from typing import Any
 from informer.controller.failures import RetryError, TerminalError
 from informer.controller.writes.apply import Apply
 from informer.controller.writes.conditions import Condition
-from informer.controller.writes.merge_patch import encode, plain_copy
+from informer.controller.writes.encoder import Body
+from informer.controller.writes.merge_patch import encode
 from informer.controller.writes.patch import Patcher
 from informer.controller.writes.run_writer import RunWriter
 from informer.controller.writes.writer import Write
@@ -25,7 +26,8 @@ class Context:
     """One run for one key.
 
     Its writes begin only while this process may write, take 30 s at most, and are finished even if the run is cancelled. The
-    key is not handed out again before the caches have seen them.
+    key is not handed out again before the caches have seen them. They take JSON's types, times with a zone, `Duration`,
+    `Quantity` and the clients' classes; a value without a JSON form is a TypeError that names its field.
 
     Attributes:
         key: `namespace/name`, or `name` when cluster-scoped.
@@ -60,7 +62,7 @@ class Context:
 
     # ------------------------------------------------------------------ the object of this run
 
-    async def patch_status(self, status: Mapping[str, Any], /, *conditions: Condition, replace: bool = False) -> None:
+    async def patch_status(self, status: Body, /, *conditions: Condition, replace: bool = False) -> None:
         """Change the status of this run's object by a merge patch; nothing is sent if all of it holds already.
 
         Args:
@@ -72,10 +74,10 @@ class Context:
             ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
             NotLeaderError: The lease is lost, or may be.
         """
-        status = plain_copy(status, self._run.writer.api)
-        await self._run.perform(self.key, lambda: self._patcher.patch_status(status, conditions, replace=replace))
+        plain = self._run.writer.plain(self._run.resource, {"status": status})["status"]
+        await self._run.perform(self.key, lambda: self._patcher.patch_status(plain, conditions, replace=replace))
 
-    async def patch(self, patch: Mapping[str, Any], /, *, exact: bool = False) -> KubeObject:
+    async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
         """Change this run's object by a merge patch; nothing is sent if all of it holds already.
 
         Args:
@@ -87,15 +89,15 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
             ValueError: An owner reference in it cannot be right.
         """
-        patch = plain_copy(patch, self._run.writer.api)
-        return await self._run.perform(self.key, lambda: self._patcher.patch(patch, exact=exact))
+        plain = self._run.writer.plain(self._run.resource, patch)
+        return await self._run.perform(self.key, lambda: self._patcher.patch(plain, exact=exact))
 
     # ------------------------------------------------------------------ any object
 
     async def apply(
         self,
         resource: Resource,
-        body: Mapping[str, Any],
+        body: Body,
         /,
         *,
         owned: bool = True,
@@ -129,7 +131,7 @@ class Context:
         self.applied[resource, call.key] = (call.digest, found.resource_version)
         return found
 
-    async def get_or_create(self, resource: Resource, body: Mapping[str, Any], /) -> KubeObject:
+    async def get_or_create(self, resource: Resource, body: Body, /) -> KubeObject:
         """Return the object of this name unchanged, or create it if there is none: for a generated password, say.
 
         This run's object owns it only if this call has created it. Arguments and exceptions are those of `apply`.

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from informer.codec.raw_json import decode_json
 from informer.controller.failures import DeletedError, replaced
 from informer.controller.names import name_set
 from informer.controller.writes import managed_fields, other_managers, ownership
+from informer.controller.writes.encoder import Body
 from informer.controller.writes.history import Record, Target
 from informer.controller.writes.merge_patch import encode
 from informer.controller.writes.owner_references import (
@@ -52,7 +52,7 @@ class Apply:
         self,
         run: RunWriter,
         resource: Resource,
-        body: Mapping[str, Any],
+        body: Body,
         *,
         owned: bool,
         adopt: bool | None,
@@ -65,16 +65,16 @@ class Apply:
                 "take_fields_of in a share would remove the other objects' shares. Once all are applied,"
                 " pass it to an apply with owned=False and nothing but the name"
             )
-        metadata = dict(body.get("metadata") or {})
+        body = run.writer.plain(resource, body, applies=True)
+        metadata = body.get("metadata") or {}
         if not metadata.get("name"):
             raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
         self.key = run.key_of(resource, metadata["name"], metadata.get("namespace") or "")
         if resource.namespaced:
             metadata["namespace"] = self.key.rpartition("/")[0]
         self._run, self._resource, self._adopt, self._shared = run, resource, adopt, shared
-        # A deep copy: it is sent later, and another run may have filled the same template by then.
-        text = encode({**body, "metadata": metadata})
-        self._body = _without_string_data(resource, decode_json(text))
+        text = encode(body)
+        self._body = _without_string_data(resource, body)
         self._is_own_object = (resource, self.key) == (run.resource, run.object.key)
         # An object that owned itself would wait for itself in a foreground deletion.
         self._adds_owner = owned and not shared and "ownerReferences" not in metadata and not self._is_own_object

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,16 +11,6 @@ import msgspec
 def encode(value: Any) -> bytes:
     """Return JSON with sorted keys, so that equal values have equal bytes."""
     return msgspec.json.encode(value, order="deterministic")
-
-
-def plain_copy(patch: Mapping[str, Any], api: Any) -> dict[str, Any]:
-    """Return a patch as the client would send it: its models, times and numeric keys as plain JSON values."""
-
-    def convert(value: Any) -> Any:
-        return dict(value) if isinstance(value, Mapping) else api.sanitize_for_serialization(value)
-
-    text = json.dumps(patch, default=convert, ensure_ascii=False)
-    return dict(json.loads(text.encode(errors="replace")))
 
 
 def holds(found: Any, patch: Any) -> bool:

@@ -17,6 +17,7 @@ from informer.client.lister_watcher import CallsApi
 from informer.codec import raw_json
 from informer.controller.failures import is_gone, replaced
 from informer.controller.leaderelection.elector import Leadership
+from informer.controller.writes.encoder import Body, plain_copy
 from informer.controller.writes.events import EventRecorder
 from informer.controller.writes.merge_patch import encode
 from informer.core.errors import ApiError, InformerError
@@ -115,13 +116,21 @@ class Writer:
     kind_of: KindLookup
     events: EventRecorder
     blocking_refused: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
-    _warned: set[str] = Factory(set)
+    _warned: set[object] = Factory(set)
 
-    def warn_once(self, text: str) -> None:
-        """Log a warning unless it was logged before. The text is kept, so it names kinds and no objects."""
-        if text not in self._warned:
-            self._warned.add(text)
+    def warn_once(self, text: str, same_as: object = None) -> None:
+        """Log a warning unless it was logged before. `same_as`, or else the text, is kept, so it names no objects."""
+        if (same_as or text) not in self._warned:
+            self._warned.add(same_as or text)
             _log.warning("manager %s: %s", self.name, text)
+
+    def plain(self, resource: Resource, body: Body, *, applies: bool = False) -> dict[str, Any]:
+        """Return an author's values as JSON's; see `plain_copy`. A copy, since it is sent later and may be a shared template."""
+
+        def warn(text: str, same_as: object) -> None:
+            self.warn_once(f"in a write to {resource}, {text}", (resource, same_as))
+
+        return plain_copy(body, self.api, applies=applies, warn=warn)
 
     def caches(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers of a resource."""

@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from datetime import date
+import dataclasses
+import enum
+import importlib
+import logging
+import re
+import uuid
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
 from types import MappingProxyType
 
+import attrs
+import msgspec
 import pytest
 from kubernetes_asyncio.client import V1ConfigMap, V1ObjectMeta, V1ObjectReference
 
+from informer import Duration, Quantity
 from informer.controller import Condition
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, website
+from tests.clients import CLIENTS
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, website, writes
 
 
 class Text(str):
@@ -69,3 +80,141 @@ async def test_written_with_another_client(server):
         return await context.get_or_create(CONFIG_MAPS, {"metadata": {"name": "c"}})
 
     assert (await once(server, act))["data"] == {"a": "b"}
+
+
+class Phase(enum.Enum):
+    READY = "Ready"
+
+
+@attrs.frozen
+class Port:
+    number: int
+    _hidden: int = 0
+    name: str | None = None
+
+
+@dataclasses.dataclass
+class Endpoint:
+    node_name: str
+    pod_ip: str = dataclasses.field(metadata={"json": "podIP"})
+
+
+class Limits(msgspec.Struct, rename="camel", omit_defaults=True):
+    max_wait: object
+    max_size: object = None
+
+
+CALLS = ["apply", "get_or_create", "patch", "patch_status"]
+
+
+async def write(server, call, value, *, times=1):
+    """Write a value as `it`, and return what the server has there."""
+    name = "b" if call == "get_or_create" else "a"
+
+    async def act(_site, context):
+        for _ in range(times):
+            if call.startswith("patch"):
+                await getattr(context, call)({"it": value} if call == "patch_status" else {"spec": {"it": value}})
+            else:
+                await getattr(context, call)(WEBSITES, {"metadata": {"name": name}, "spec": {"it": value}})
+
+    await once(server, act)
+    found = server.get(WEBSITES, name, namespace="shop")
+    return found["status" if call == "patch_status" else "spec"].get("it")
+
+
+def warnings(caplog):
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+
+
+@pytest.mark.parametrize("call", CALLS)
+async def test_every_write_takes_the_same(server, call, caplog):
+    """When one kind of write takes a value, each should, with the same result and no warning."""
+    pairs = {
+        "duration": (Duration.parse("90m"), "1h30m0s"),
+        "quantity": (Quantity("1Gi") / 2, "512Mi"),
+        "decimal": (Decimal("1.50"), "1.50"),
+        "bytes": (b"\xff", "/w=="),
+        "set": ({"b", "a"}, ["a", "b"]),
+        "enum": ((Phase.READY,), ["Ready"]),
+        "uuid": (uuid.UUID(int=0), "00000000-0000-0000-0000-000000000000"),
+        "time": (time(1, 2), "01:02:00"),
+        "moment": (datetime(2030, 1, 2, tzinfo=timezone(timedelta(hours=1))), "2030-01-02T00:00:00+01:00"),
+        "keys": ({80: Text("a"), True: 1.5, Phase.READY: "\udc80"}, {"80": "a", "true": 1.5, "Ready": "?"}),
+        "attrs": ([Port(80)], [{"number": 80, "name": None}]),
+        "struct": (Limits(Duration(seconds=1)), {"maxWait": "1s"}),
+        "raw": (msgspec.Raw(b"[1]"), [1]),
+        "client": (V1ObjectReference(api_version="v1", name=Quantity(1000)), {"apiVersion": "v1", "name": "1k"}),
+    }
+    found = await write(server, call, MappingProxyType({name: given for name, (given, _) in pairs.items()}))
+    assert found == {name: expected for name, (_, expected) in pairs.items()}
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize(("call", "zone"), [("apply", "Z"), ("patch", "+00:00")])
+async def test_utc(server, call, zone):
+    """When a time is in UTC, each write should spell it as it always has: another text in a pod template restarts the pods."""
+    assert await write(server, call, datetime(2030, 1, 2, tzinfo=UTC)) == f"2030-01-02T00:00:00{zone}"
+
+
+@pytest.mark.parametrize("package", CLIENTS)
+async def test_a_whole_object_of_a_client(server, package):
+    """When the body is an object of either client, it should be applied."""
+    client = importlib.import_module(f"{package}.client")
+    body = client.V1ConfigMap(metadata=client.V1ObjectMeta(name="c"), binary_data={"a": "/w=="})
+    found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, body))
+    assert (found.key, found["binaryData"]) == ("shop/c", {"a": "/w=="})
+
+
+async def test_a_model_of_pydantic(server):
+    """When a value is a pydantic model, it should be written under its aliases."""
+    pydantic = pytest.importorskip("pydantic")
+    model = pydantic.create_model("Spec", max_wait=(Duration, pydantic.Field(alias="maxWait")))
+    assert await write(server, "apply", model(maxWait="10m")) == {"maxWait": "10m0s"}
+
+
+NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
+
+
+@pytest.mark.parametrize(
+    ("call", "value", "stored", "warning"),
+    [
+        ("apply", timedelta(minutes=10), "PT600S", r"spec.it is a timedelta.*informer\.Duration\.of"),
+        ("apply", Limits(timedelta(1)), {"maxWait": "P1D"}, "spec.it.maxWait is a timedelta"),
+        ("apply", [NAIVE, NAIVE], ["2030-01-02T00:00:00"] * 2, r"spec.it\[0\] is a datetime without a time zone.*UTC"),
+        ("patch_status", NAIVE, "2030-01-02T00:00:00", "status.it is a datetime without a time zone"),
+        ("apply", [float("nan")], [None], r"spec.it\[0\] is NaN"),
+        ("apply", Endpoint("n", "i"), {"node_name": "n", "podIP": "i"}, "spec.it.node_name is .*'json': 'nodeName'"),
+    ],
+)
+async def test_what_others_cannot_read(server, call, value, stored, warning, caplog):
+    """When a value was always sent although Go cannot read it, it should still be, with one warning that has field and fix."""
+    assert await write(server, call, value, times=3) == stored
+    (text,) = warnings(caplog)
+    assert re.search(rf"in a write to websites\.v1\.example\.test, {warning}", text)
+
+
+@pytest.mark.parametrize(
+    ("call", "value", "error"),
+    [
+        ("patch", timedelta(minutes=10), r"spec.it is a timedelta.*informer\.Duration\.of"),
+        ("patch_status", {"ratio": float("nan")}, "status.it.ratio is NaN"),
+        ("patch", [float("-inf")], r"spec.it\[0\] is NaN or infinite"),
+        ("apply", Duration(days=200_000), "spec.it is not a duration: it is longer than 290 years"),
+        ("apply", {"a": 1j}, "spec.it.a is a complex, which has no JSON form"),
+        ("patch", {(1, 2): 3}, "spec.it is a map with a tuple for a key"),
+    ],
+)
+async def test_what_cannot_be_written(server, call, value, error):
+    """When a value cannot be written, a TypeError should name its field, and nothing should be sent."""
+    with pytest.raises(TypeError, match=error):
+        await write(server, call, value)
+    assert writes(server) == []
+
+
+async def test_a_body_that_contains_itself(server):
+    """When a body contains itself, a ValueError should say so."""
+    endless = []
+    endless.append(endless)
+    with pytest.raises(ValueError, match="contains itself"):
+        await write(server, "patch", endless)
