@@ -19,7 +19,7 @@ from attrs import evolve
 from informer.client.decoder import ItemDecoder
 from informer.client.http import credentials, transport
 from informer.client.http.api_client import find_api_client
-from informer.client.http.body import Body
+from informer.client.http.body import READ_AHEAD, Body, has_overflowed
 from informer.client.list_reader import ListReader
 from informer.client.selection import KindFilter, Selection
 from informer.client.shard import Shard, require_shard
@@ -54,7 +54,7 @@ class ApiListerWatcher:
 
     Args:
         api_client: the caller's client, of `kubernetes_asyncio` or of `kubernetes.aio`, or an API object such as `CoreV1Api`; it
-            stays the caller's to close. Each open watch holds one of its connections (`connection_pool_maxsize`, 100 by default).
+            stays the caller's to close.
         resource: what to list and watch.
         namespace: only this namespace; None for all.
         label_selector: as in `kubectl -l`.
@@ -102,6 +102,7 @@ class ApiListerWatcher:
         self._decoder = ItemDecoder(resource, max_object_bytes, managed_fields)
         self._kinds = KindFilter(resource)
         self._last_page_bytes = 0
+        self._large_page_broke = False
         self._last_listed = 0  # a hash of the last object of the previous page
 
     @property
@@ -159,10 +160,24 @@ class ApiListerWatcher:
             on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
         async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
-            what, expected = f"list {self._resource}", self._last_page_bytes
-            body = Body(response, what, seconds=options.request_timeout, since=began, expected=expected)
-            reader = ListReader(body.read, self._decoder, on_item)
+            if not has_overflowed(response):
+                return await self._read_page(response, on_item, seconds=options.request_timeout, since=began)
+        # Only a compressed page comes that fast: together with its headers, before the buffer can be enlarged.
+        headers["Accept-Encoding"] = "identity"
+        async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
+            return await self._read_page(response, on_item, seconds=options.request_timeout, since=began)
+
+    async def _read_page(
+        self, response: Any, on_item: OnItem[KubeObject], *, seconds: float, since: float
+    ) -> Page[KubeObject]:
+        what, expected = f"list {self._resource}", self._last_page_bytes
+        body = Body(response, what, seconds=seconds, since=since, expected=expected, may_close=self._large_page_broke)
+        reader = ListReader(body.read, self._decoder, on_item)
+        try:
             page = await reader.read()
+        except ApiError as error:
+            self._large_page_broke |= error.reason == "ConnectionError" and body.arrived > READ_AHEAD
+            raise
         self._last_page_bytes = body.size
         self._kinds.on_list(reader.kind, reader.last_item)
         if reader.last_item and hash(reader.last_item) != self._last_listed:
@@ -212,7 +227,7 @@ class ApiListerWatcher:
         headers: Mapping[str, str],
     ) -> AsyncIterator[Any]:
         what = f"{verb} {self._resource}"
-        token = credentials.token_of(self._api)
+        token = credentials.fingerprint(self._api)
         try:
             async with transport.get(
                 self._api,
@@ -231,10 +246,8 @@ class ApiListerWatcher:
             elif type(error.__cause__) is TimeoutError:
                 error.message += "; if the server or a proxy needs longer, raise request_timeout"
             raise
-        finally:
-            del token  # or it would be a local variable of the error's traceback
 
-    async def _refresh_credentials(self, what: str, refused: str) -> None:
+    async def _refresh_credentials(self, what: str, refused: int) -> None:
         """Make the next request one with a fresh token. The server's answer says more than why there is none."""
         try:
             if self._on_unauthorized is not None:

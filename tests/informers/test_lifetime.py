@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
 
 from informer import InformerFactory, InformerOptions, KubeObject, SharedInformer
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, faults, match
 from tests.support import WIDGETS, names, source
 
 HOUR = 3600.0
@@ -188,3 +190,26 @@ async def test_the_body_of_a_with_is_not_stopped() -> None:
         with pytest.raises(RuntimeError, match="leave the body"):
             await informer.stop()
     await informer.stop()
+
+
+async def test_an_open_client_keeps_no_cache(server: FakeApiServer) -> None:
+    """When a factory is left, and its client keeps a connection that a watch has opened, the cached objects should be freed."""
+
+    class Value:
+        pass
+
+    async def run(api: Any) -> weakref.ref[Value]:
+        async with InformerFactory(api) as factory:
+            informer = factory.informer(WIDGETS, decode=lambda _: Value())
+            await asyncio.sleep(5)
+            server.faults.add(match("watch"), faults.status_answer(503, "ServiceUnavailable", "later"), times=None)
+            informer.reconnect(silent_for=1)
+            await asyncio.sleep(5)
+            return weakref.ref(informer.lister.list()[0])
+
+    async with server.api_client() as api:
+        value = await run(api)
+        await asyncio.sleep(1)
+        gc.collect()
+        assert server.open_connections > 0
+        assert value() is None

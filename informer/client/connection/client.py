@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from typing import Any
 
 import aiohttp
@@ -11,6 +12,8 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 from informer.client.connection.identity import basic
 from informer.client.connection.kubeconfig import Context
 from informer.client.connection.login import Login
+from informer.client.http.body import READ_AHEAD
+from informer.client.http.tracebacks import without_credentials
 
 
 class ConnectedClient(ApiClient):
@@ -34,6 +37,11 @@ class ConnectedClient(ApiClient):
         await rest.close()  # older versions of the client cannot be told to leave `.netrc` alone
         await self._login.start()
         rest.pool_manager = Session(self._login, self.configuration.connection_pool_maxsize)
+
+    def call_api(self, *args: Any, **kwargs: Any) -> Any:
+        """Send a request as any `ApiClient` does, but leave no credentials in the traceback of an error."""
+        call = super().call_api(*args, **kwargs)
+        return without_credentials(call) if inspect.isawaitable(call) else call
 
     async def close(self) -> None:
         """Close all connections, and end the login."""
@@ -61,9 +69,9 @@ class Session:
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_session"), name)
 
-    def with_own_connections(self) -> Session:
+    def with_own_connections(self, *, unlimited: bool = False) -> Session:
         """Return a new session with the same login."""
-        return Session(self._login, self._max_connections)
+        return Session(self._login, 0 if unlimited else self._max_connections)
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
         """Send a request; after a 401 once more, if there are other credentials by then."""
@@ -99,8 +107,12 @@ class Session:
             headers.append(("Authorization", login.credentials.authorization))
         if not _has(given, "impersonate-user"):
             headers += login.impersonation
+        if login.disable_compression and not _has(given, "accept-encoding"):
+            headers.append(("Accept-Encoding", "identity"))
         route: dict[str, Any] = {"proxy": login.proxy}
         if login.tls:
+            if "watch=" not in url:  # from the first byte on, and with any version of aiohttp
+                route["read_bufsize"] = READ_AHEAD // 2
             route["ssl"] = login.tls.context
             if login.proxy and login.proxy.user:  # aiohttp quotes the proxy's address when a tunnel is refused
                 route["proxy"] = login.proxy.with_user(None)

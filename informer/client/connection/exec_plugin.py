@@ -10,7 +10,10 @@ import base64
 import codecs
 import json
 import os
+import shutil
 import subprocess
+import sys
+from contextlib import closing
 from datetime import datetime
 from typing import Any
 
@@ -18,6 +21,12 @@ import msgspec
 
 from informer.client.connection.kubeconfig import Cluster, Fields, Plugin, User
 from informer.client.connection.tls import read_authority
+from informer.codec import kube_yaml
+
+if sys.platform == "win32":
+    from asyncio.windows_utils import Popen  # its pipes can be read by the event loop
+else:
+    from subprocess import Popen
 
 SECONDS = 60.0
 """How long a plugin may take."""
@@ -73,7 +82,7 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
     if code and len(output) <= _MAX_OUTPUT_BYTES:
         raise user.error(f"{what} failed with exit code {code}; see its message on stderr, and log in again")
     try:
-        answer = msgspec.json.decode(output.removeprefix(codecs.BOM_UTF8), type=_Answer)
+        answer = _decode(output.removeprefix(codecs.BOM_UTF8))
     except (msgspec.DecodeError, ValueError, RecursionError):
         raise user.error(f"{what} printed no valid ExecCredential; run it by hand to see its output") from None
     status = answer.status
@@ -99,32 +108,51 @@ def _describe(cluster: Cluster) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value} | {"config": next(own, {}).get("extension")}
 
 
-class _Process(asyncio.SubprocessProtocol):
-    """Collects the output. asyncio's own `Process` cannot be given up while a child of the plugin holds the pipe."""
+def _decode(output: bytes) -> _Answer:
+    """Read JSON or, as kubectl does, YAML."""
+    try:
+        return msgspec.json.decode(output, type=_Answer)
+    except msgspec.DecodeError:
+        return msgspec.convert(kube_yaml.load(output, ("token",)), _Answer)
+
+
+class _Output(asyncio.Protocol):
+    """Collects what a plugin prints."""
 
     def __init__(self) -> None:
-        self.output = bytearray()
-        self.finished, self.exited = asyncio.Event(), asyncio.Event()
+        self.content = bytearray()
+        self.finished = asyncio.Event()
 
-    def pipe_data_received(self, _fd: int, data: bytes) -> None:
-        self.output += data
-        if len(self.output) > _MAX_OUTPUT_BYTES:
+    def data_received(self, data: bytes) -> None:
+        self.content += data
+        if len(self.content) > _MAX_OUTPUT_BYTES:
             self.finished.set()
-
-    def process_exited(self) -> None:
-        self.exited.set()
 
     def connection_lost(self, _error: Exception | None) -> None:
         self.finished.set()
 
 
-async def _run(command: list[str], variables: dict[str, str], interactive: bool) -> tuple[int | None, bytearray]:
-    transport, process = await asyncio.get_running_loop().subprocess_exec(
-        _Process, *command, env=os.environ | variables, stdin=None if interactive else subprocess.DEVNULL, stderr=None
+async def _run(command: list[str], variables: dict[str, str], interactive: bool) -> tuple[int | None, bytes]:
+    # Not the loop's own subprocesses: uvloop gives them a socket, on which /dev/stdout fails, and refuses two threads at once.
+    process = Popen(  # noqa: ASYNC220, S603 - asyncio does the same; the command is the user's own
+        command,
+        executable=shutil.which(command[0]),  # as in kubectl, our PATH comes before one in the plugin's `env`
+        env=os.environ | variables,
+        stdin=None if interactive else subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
     )
     try:
-        await process.finished.wait()
+        pipe, output = await asyncio.get_running_loop().connect_read_pipe(_Output, process.stdout)
+        with closing(pipe):
+            await output.finished.wait()
+        if len(output.content) <= _MAX_OUTPUT_BYTES:
+            await _wait(process)
     finally:
-        transport.close()  # kills it, if it still runs
-        await process.exited.wait()
-    return transport.get_returncode(), process.output
+        process.kill()  # if it still runs
+        await _wait(process)
+    return process.returncode, bytes(output.content)
+
+
+async def _wait(process: Popen[bytes]) -> None:
+    while process.poll() is None:  # noqa: ASYNC110 - its output has ended, so this is a matter of moments
+        await asyncio.sleep(0.005)

@@ -41,6 +41,7 @@ class Login:
         self.server = route.find_server(context.cluster)
         self.proxy = route.find_proxy(context.cluster)
         self.impersonation = impersonation_headers(context.user)
+        self.disable_compression = bool(context.cluster.disable_compression)
         self.credentials = Credentials()
         self.tls: Tls | None = None
         self._attempts = 0  # to replace credentials that have expired or were refused

@@ -145,6 +145,11 @@ class Tls:
                 path.chmod(0o600)
                 return descriptor, path
         descriptor, name = tempfile.mkstemp(prefix="informer-", suffix=".pem")
-        self._temporary.callback(Path(name).unlink, missing_ok=True)
+        self._temporary.callback(_delete, Path(name), os.getpid())
         self._temporary.callback(os.close, descriptor)
         return descriptor, Path(name)
+
+
+def _delete(path: Path, owner: int) -> None:
+    if os.getpid() == owner:  # a forked child runs its parent's finalizers when it exits
+        path.unlink(missing_ok=True)

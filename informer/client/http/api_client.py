@@ -12,6 +12,7 @@ from typing import Any
 
 from informer.client.http import redirects
 from informer.client.http.server_warnings import log_warnings
+from informer.client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
 # What aiohttp raises, depending on how far it got, when its session is closed before a request has a connection. Replacing the
@@ -54,19 +55,22 @@ def connected_session(api: Any) -> Any:
     return session if hasattr(type(session), "with_own_connections") else None
 
 
-def with_own_connections(api: Any) -> Any:
+def with_own_connections(api: Any, *, unlimited: bool = False) -> Any:
     """A copy of a client that shares its settings, headers and credentials, but no connection; `rest_client.close()` ends it.
 
     An object that only passes calls on to a client is returned as it is.
     """
     if "rest_client" not in getattr(api, "__dict__", {}):
         return api
-    twin = copy.copy(api)
+    twin, configuration = copy.copy(api), api.configuration
+    if unlimited:
+        configuration = copy.copy(configuration)
+        configuration.connection_pool_maxsize = configuration.tcp_connector_limit_per_host = 0
     if session := connected_session(api):
         twin.rest_client = copy.copy(api.rest_client)
-        twin.rest_client.pool_manager = session.with_own_connections()
+        twin.rest_client.pool_manager = session.with_own_connections(unlimited=unlimited)
     else:
-        twin.rest_client = type(api.rest_client)(api.configuration)
+        twin.rest_client = type(api.rest_client)(configuration)
     return twin
 
 
@@ -104,14 +108,9 @@ async def send(
         "auth_settings": list(AUTH),
     }
     session = getattr(api, "rest_client", None)
-    _strip_token(api)
     try:
         with redirects.refused(api):
-            if hasattr(api, "param_serialize"):
-                ready = await api.param_serialize(method, path, **request)
-                response = (await api.call_api(*ready, _request_timeout=timeout)).response
-            else:
-                response = await api.call_api(path, method, **request, _preload_content=False, _request_timeout=timeout)
+            response = await without_credentials(_call(api, method, path, request, timeout))
     except _SESSION_CLOSED as error:
         rest = getattr(api, "rest_client", None)
         if rest is not session:
@@ -122,6 +121,14 @@ async def send(
     redirects.require_direct(response)
     log_warnings(api, method, path, getattr(response, "headers", None) or {}, sensitive=sensitive)
     return response
+
+
+async def _call(api: Any, method: str, path: str, request: Mapping[str, Any], timeout: Any) -> Any:  # noqa: ASYNC109
+    _strip_token(api)
+    if hasattr(api, "param_serialize"):
+        ready = await api.param_serialize(method, path, **request)
+        return (await api.call_api(*ready, _request_timeout=timeout)).response
+    return await api.call_api(path, method, **request, _preload_content=False, _request_timeout=timeout)
 
 
 def _strip_token(api: Any) -> None:

@@ -7,14 +7,16 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from informer.client.http import read_buffer
+from informer.client.http import disconnects
 from informer.client.http.batching import Batching
-from informer.client.http.transport import ERROR_BYTES, errors_as_api_error
+from informer.client.http.transport import ERROR_BYTES, errors_as_api_error, transport_of
 from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError
 from informer.listerwatcher import timeouts
 
 PAGE_BYTES = 256 << 20
 """How large one answer to a LIST may be, so that one without an end cannot fill memory."""
+READ_AHEAD = 16 << 20
+"""How much of a LIST over TLS may wait for its reader."""
 # Bytes of a stream taken at a time. All that has arrived may be megabytes, which to copy would hold the loop.
 _BATCH = 256 << 10
 _LARGE_PIECE = 16 << 10
@@ -30,12 +32,15 @@ class Body:
         seconds: how long the server may take in all. The reader's time between two parts does not count.
         since: the loop's time of the request.
         expected: its likely size in bytes; 0 if unknown.
+        may_close: the server may close the connection after the answer, though it does not say so.
 
     Attributes:
         size: bytes that were read.
     """
 
-    def __init__(self, response: Any, what: str, *, seconds: float, since: float, expected: int = 0) -> None:
+    def __init__(
+        self, response: Any, what: str, *, seconds: float, since: float, expected: int = 0, may_close: bool = False
+    ) -> None:
         self._content = response.content
         self._what = what
         self._seconds = seconds
@@ -44,8 +49,12 @@ class Body:
         self._expected = expected
         self.size = self._small_pieces = 0
         self._batching = Batching(response)
-        read_buffer.resume_when_empty(response)
-        read_buffer.set_size(response, _BATCH, at_most=PAGE_BYTES)
+        _read_ahead(response, may_close=may_close)
+
+    @property
+    def arrived(self) -> int:
+        """Bytes that have arrived, read or not."""
+        return getattr(self._content, "total_bytes", 0)
 
     async def read(self) -> bytes:
         """Return the next bytes, and none at the end.
@@ -55,15 +64,15 @@ class Body:
             ApiError: the connection broke, or the time is over.
         """
         try:
-            if getattr(self._content, "total_bytes", 0) > self.size:  # there is no wait to limit
-                chunk = await self._next()
+            if self.arrived > self.size:  # there is no wait to limit
+                chunk = await disconnects.read(self._next())
             else:
                 began = self._clock()
                 if self.size > _BATCH and not self._content.at_eof():
                     writing = self._waited - self._waited_at_first  # a server may think long, and then send all at once
                     self._batching.collect_list(writing * (self._expected / self.size - 1))
                 async with asyncio.timeout(self._seconds - self._waited):
-                    chunk = await self._next()
+                    chunk = await disconnects.read(self._next())
                 self._waited += self._clock() - began
         except Exception:
             with errors_as_api_error(self._what, self._seconds):
@@ -87,6 +96,23 @@ class Body:
         return chunk
 
 
+def _read_ahead(response: Any, *, may_close: bool) -> None:
+    """Keep aiohttp from pausing a TLS connection. If one ends while it is paused, uvloop and aiohttp 3.14 drop what they hold."""
+    if (transport := transport_of(response)) is None or transport.get_extra_info("ssl_object") is None:
+        return
+    closes = may_close or response.version < (1, 1) or "close" in response.headers.get("Connection", "").lower()
+    if hasattr(response.content, "set_read_chunk_size"):  # since aiohttp 3.14, which pauses at twice this size
+        response.content.set_read_chunk_size((PAGE_BYTES if closes else READ_AHEAD) // 2)
+
+
+def has_overflowed(response: Any) -> bool:
+    """Return whether an answer that is still unread has filled aiohttp's buffer, and then lost its connection and its end."""
+    content = response.content
+    if not hasattr(content, "get_read_buffer_limits") or content.is_eof() or transport_of(response) is not None:
+        return False
+    return bool(content.total_bytes > content.get_read_buffer_limits()[1])
+
+
 class Lines:
     """The lines of a response, split at byte 0x0A only (U+2028 inside a string is no line break), in linear time.
 
@@ -108,7 +134,6 @@ class Lines:
         self._data = b""
         self._at = 0
         self.delivered = 0
-        read_buffer.resume_when_empty(response)
 
     @property
     def fragment(self) -> bytes:
@@ -162,7 +187,7 @@ class Lines:
 
     async def _read(self) -> bytes:
         try:
-            chunk: bytes = await self._content.read(_BATCH)
+            chunk: bytes = await disconnects.read(self._content.read(_BATCH))
         except Exception:
             with errors_as_api_error(self._what, 0):  # entered only now: around each read it cost 10,000 instructions
                 raise

@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 from informer.client.connection.errors import ConfigError
 from informer.client.http.api_client import connected_session
+from informer.client.http.tracebacks import without_credentials
 
 if TYPE_CHECKING:
     from informer.client.connection.kubeconfig import Context
@@ -38,7 +39,12 @@ def token_of(api_client: Any) -> str:
     return str(keys.get("BearerToken") or "").rstrip() if isinstance(keys, Mapping) else ""
 
 
-async def refresh(api_client: Any, refused: str) -> None:
+def fingerprint(api_client: Any) -> int:
+    """Return a number that changes with the token, and may stand in the variables of a traceback; 0 without a token."""
+    return hash(token_of(api_client))
+
+
+async def refresh(api_client: Any, refused: int) -> None:
     """Give the client a fresh token from the default kubeconfig, exec plugins included.
 
     Another identity is worse than none: the one user of that server in the kubeconfig must be beyond doubt, and a token that names its
@@ -46,7 +52,7 @@ async def refresh(api_client: Any, refused: str) -> None:
 
     Args:
         api_client: the caller's client. Without a token, or with a `refresh_api_key_hook`, there is nothing to do here.
-        refused: the token that the server refused. If the client has another by now, another informer was first.
+        refused: the `fingerprint` of the token that the server refused. If the client has another by now, another informer was first.
 
     Raises:
         NoFreshTokenError: the token stays as it is.
@@ -55,9 +61,10 @@ async def refresh(api_client: Any, refused: str) -> None:
     if not refused or getattr(configuration, "refresh_api_key_hook", True) is not None:
         return
     async with _locks.setdefault(configuration, asyncio.Lock()):
-        if token_of(api_client) == refused:
+        if fingerprint(api_client) == refused:
             try:
-                configuration.api_key["BearerToken"] = await _fetch_token(configuration.host, refused)
+                fetching = _fetch_token(configuration.host, token_of(api_client))
+                configuration.api_key["BearerToken"] = await without_credentials(fetching)
             except (ConfigError, OSError) as error:
                 raise NoFreshTokenError(str(error)) from None
 

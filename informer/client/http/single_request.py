@@ -9,7 +9,7 @@ from typing import Any
 
 from attrs import frozen
 
-from informer.client.http import api_client, credentials, transport
+from informer.client.http import api_client, credentials, disconnects, transport
 
 
 @frozen(repr=False)  # the body may be a Secret
@@ -84,19 +84,20 @@ async def exchange(
             )
             return Reply(response.status, response.headers, await _read(response))
 
-    token = credentials.token_of(api)
+    token = credentials.fingerprint(api)
     reply = await send()
     if reply.status != 401:
         return reply
     with suppress(credentials.NoFreshTokenError):
         await credentials.refresh(api, token)
     # Once only: some plugins make another token each time, whatever the server says of them.
-    return reply if credentials.token_of(api) == token else await send()
+    return reply if credentials.fingerprint(api) == token else await send()
 
 
 async def _read(response: Any) -> bytes | None:
     try:
-        content: bytes = await response.read()
+        with disconnects.reported(response):
+            content: bytes = await disconnects.read(response.read())
     except BaseException as error:
         response.close()
         if response.status < 300 or not isinstance(error, Exception):

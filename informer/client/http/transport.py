@@ -6,14 +6,15 @@ aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `Ap
 from __future__ import annotations
 
 import asyncio
+import errno
 import re
 import socket
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from email.utils import parsedate_to_datetime
 from typing import Any
 
-from informer.client.http import api_client, read_buffer
+from informer.client.http import api_client, disconnects, pool
 from informer.client.http.redirects import RedirectedError
 from informer.codec import raw_json
 from informer.core.errors import ApiError
@@ -33,18 +34,19 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
     try:
         yield
     except aiohttp.ServerTimeoutError as error:
-        hint = "each open watch holds one of the client's connections, see connection_pool_maxsize"
+        hint = "the server cannot be reached, or other requests hold all connections of the client"
         message = f"{what}: no connection within {timeouts.CONNECT:g} s ({hint}): {_describe(error)}"
         raise ApiError(message, reason="Timeout") from error
     except TimeoutError as error:
         raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
     except aiohttp.ClientResponseError as error:
-        # Not as the cause: it carries the request with its headers, the token among them, and shows them in its repr.
+        # Not as the cause: it shows the headers of the answer, in which a proxy may repeat the client's credentials.
         raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from None
     except aiohttp.ClientPayloadError as error:  # its own text names a 400 that was not sent
         raise ApiError(f"{what}: the connection broke in the middle of the answer", reason="ConnectionError") from error
     except (aiohttp.ClientError, OSError) as error:
-        raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from error
+        fix = "; each watch needs one, so raise `ulimit -n`" if getattr(error, "errno", 0) == errno.EMFILE else ""
+        raise ApiError(f"{what}: {_describe(error)}{fix}", reason="ConnectionError") from error
     except ApiError:
         raise
     except RedirectedError as error:
@@ -80,10 +82,14 @@ async def get(
 
     limits = aiohttp.ClientTimeout(total=None, connect=timeouts.CONNECT, sock_connect=timeouts.CONNECT)
     headers = {"Accept": "application/json", **headers}
-    with errors_as_api_error(what, first_byte):
-        async with asyncio.timeout(first_byte):
-            response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
-    try:
+    async with AsyncExitStack() as stack:
+        with errors_as_api_error(what, first_byte):
+            if "watch" in query:
+                api = await stack.enter_async_context(pool.client_for_watch(api))
+            async with asyncio.timeout(first_byte):
+                response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
+        stack.callback(_finish, response)
+        stack.enter_context(disconnects.reported(response))
         _keep_alive(response)
         if response.status != 200:
             body = await _read_some(response)
@@ -91,13 +97,17 @@ async def get(
             del body  # some print the local variables of a traceback, and a proxy may repeat the client's credentials
             raise error
         yield response
-    finally:
-        # A connection may be used again only when its answer has been read to the end.
-        if response.content.at_eof():
-            response.release()
-        else:
-            read_buffer.drop_unread(response)
-            response.close()
+
+
+def _finish(response: Any) -> None:
+    """Give the connection back if its answer has been read to the end, else close it."""
+    if response.content.at_eof():
+        response.release()
+        return
+    with suppress(AttributeError):  # a program's own `CallsApi`
+        if response.content.is_eof() and response.content.exception() is None:
+            response.content.read_nowait(-1)  # the connection is back in the pool, and would keep the rest there
+    response.close()
 
 
 @contextmanager
@@ -192,7 +202,7 @@ async def _read_some(response: Any) -> bytes:
     body = bytearray()
     try:
         async with asyncio.timeout(timeouts.ERROR_BODY):
-            while len(body) < ERROR_BYTES and (chunk := await response.content.readany()):
+            while len(body) < ERROR_BYTES and (chunk := await disconnects.read(response.content.readany())):
                 body += chunk
     except (TimeoutError, OSError, aiohttp.ClientError):
         pass

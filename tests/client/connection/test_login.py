@@ -8,9 +8,12 @@ import copy
 import json
 import os
 import ssl
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -26,7 +29,8 @@ from informer import ApiError, connect
 from informer.client.connection import exec_plugin, login
 from informer.client.http.api_client import with_own_connections
 from informer.client.http.single_request import request
-from tests.kubeconfigs import Plugin, data, failure, isolate, write
+from tests.hosts import HOSTS
+from tests.kubeconfigs import NOWHERE, V1, Plugin, data, failure, isolate, write
 from tests.security.tls import Authority, _pass_on, tls_front
 
 PAST = "2000-01-01T00:00:00.123456789+01:00"
@@ -464,3 +468,94 @@ async def test_proxy_url(server: Server, path: Path, authority: Authority, monke
     assert b"Bearer" not in heads[0]
     assert not any("Proxy-Authorization" in headers for headers in server.headers)
     assert "s3cret" not in str(caught.value)
+
+
+@pytest.mark.every_host
+@pytest.mark.parametrize(
+    "script",
+    [
+        "cat answer > /dev/stdout",
+        f"printf 'apiVersion: {V1}\\nkind: ExecCredential\\nstatus:\\n  token: 1\\n  expirationTimestamp: 2999-01-01T00:00:00Z\\n'",
+    ],
+    ids=["/dev/stdout", "YAML"],
+)
+async def test_plugins_that_kubectl_takes(server: Server, path: Path, plugin: Plugin, script: str) -> None:
+    """When a plugin answers in a way that kubectl takes, its token should be sent, on any loop."""
+    plugin.runs(script)
+    async with connect(write(path, server.url, me=plugin.user)) as api:
+        await status(api)
+    assert server.tokens == ["1"]
+
+
+@pytest.mark.parametrize("host", HOSTS)
+def test_plugins_in_several_threads(path: Path, plugin: Plugin, host: str) -> None:
+    """When the loops of several threads run plugins at once, each should get its answer."""
+    write(path, me=plugin.user)
+
+    async def log_in() -> None:
+        for _ in range(5):
+            async with connect(path):
+                pass
+
+    def run(_: int) -> None:
+        with asyncio.Runner(loop_factory=HOSTS[host]) as runner:
+            runner.run(log_in())
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(run, range(4)))
+    assert len(plugin.calls) == 20
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(("ours", "token"), [("ours", "ours"), ("empty", "theirs")])
+async def test_a_path_of_the_plugin(
+    server: Server, path: Path, monkeypatch: pytest.MonkeyPatch, ours: str, token: str
+) -> None:
+    """When a plugin's `env` has a PATH, the program should be the one that kubectl runs; that PATH counts only if there is none."""
+    for name in ("ours", "theirs"):
+        program = path.parent / name / "get-token"
+        program.parent.mkdir()
+        program.write_text(f"#!/bin/sh\necho '{json.dumps({'apiVersion': V1, 'status': {'token': name}})}'")
+        program.chmod(0o700)
+    monkeypatch.setenv("PATH", str(path.parent / ours))
+    variable = {"name": "PATH", "value": path.parent / "theirs"}
+    user = {"exec": {"apiVersion": V1, "command": "get-token", "env": [variable]}}
+    async with connect(write(path, server.url, me=user)) as api:
+        await status(api)
+    assert server.tokens == [token]
+
+
+@pytest.mark.parametrize("disabled", [False, True])
+async def test_disable_compression(server: Server, path: Path, disabled: bool) -> None:
+    """When the cluster has `disable-compression`, no request should ask for it."""
+    async with connect(write(path, {"server": server.url, "disable-compression": disabled})) as api:
+        await status(api)
+        await request(api, "GET", "/", timeout=10)
+    assert ["gzip" in headers["Accept-Encoding"] for headers in server.headers] == [not disabled] * 2
+
+
+FORKS = """
+import asyncio, os, sys, informer
+
+async def main():
+    async with informer.connect(sys.argv[1]) as api:
+        files = [api.configuration.ssl_ca_cert, api.configuration.cert_file, api.configuration.key_file]
+        for leave in (atexit_only, api._login.tls.close):
+            if not (child := os.fork()):
+                leave()
+                os._exit(0)
+            os.waitpid(child, 0)
+            assert all(map(os.path.exists, files))
+    assert not any(map(os.path.exists, files[:2]))
+
+from atexit import _run_exitfuncs as atexit_only
+asyncio.run(main())
+"""
+
+
+def test_a_forked_child(path: Path, authority: Authority) -> None:
+    """When a forked child exits or closes its copy of the client, the files should stay until the parent closes its own."""
+    issued = authority.issue("forks")
+    cluster = {"server": NOWHERE, "certificate-authority-data": data(authority.root.cert)}
+    write(path, cluster, me={"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)})
+    subprocess.run([sys.executable, "-c", FORKS, path], check=True, timeout=60)

@@ -268,10 +268,10 @@ async def test_a_slow_reader_gets_all(framing: str, encoding: str, end: str, cou
 
 async def test_little_is_read_ahead() -> None:
     """When the reader of a list is busy, the rest of the answer should wait outside the process."""
-    async with answer(rows(3_000), "chunks", "identity") as response:
+    async with answer(text := rows(6_000), "chunks", "identity") as response:
         Body(response, WHAT, seconds=10, since=0)
         await asyncio.sleep(1)
-        assert 0 < response.content.total_bytes < 1 << 20
+        assert 0 < response.content.total_bytes < len(text)
 
 
 async def test_a_watch_goes_on_after_its_buffer_was_full() -> None:

@@ -44,7 +44,7 @@ async def test_a_server_that_refuses_every_token(monkeypatch: pytest.MonkeyPatch
     """When a plugin makes another token each time, and the server refuses them all, the second refusal should be the last."""
     made: list[str] = []
 
-    async def refresh(api: Any, _refused: str) -> None:
+    async def refresh(api: Any, _refused: int) -> None:
         made.append(f"Bearer t{len(made)}")
         assert len(made) < 5, "it goes on for ever"
         api.configuration.api_key["BearerToken"] = made[-1]

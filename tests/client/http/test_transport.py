@@ -208,7 +208,8 @@ async def test_no_free_connection(server: FakeApiServer) -> None:
     """When the client's pool is used up, it should fail after the connect limit and say that there was no connection."""
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
-        async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}):
+        server.faults.add(match("list"), faults.Script(b"{", End.STALL))
+        async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}):
             begin = asyncio.get_running_loop().time()
             with pytest.raises(ApiError, match="Timeout: list widgets: no connection within 10 s"):
                 await fetch(api)

@@ -1,0 +1,41 @@
+"""Keeps credentials out of errors: Sentry, Rich and others record the local variables of each frame in a traceback."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Awaitable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+async def without_credentials(call: Awaitable[T]) -> T:
+    """Await a call that handles credentials. Its errors, cancellations and their causes lose the frames below this one."""
+    outer = sys.exception()
+    try:
+        return await call
+    except BaseException as error:
+        _strip(error, {id(outer)})
+        raise
+
+
+def _strip(error: BaseException | None, done: set[int]) -> None:
+    import aiohttp  # noqa: PLC0415 - 0.1 s, and a program with a client has paid for it already
+
+    if error is None or id(error) in done:
+        return
+    done.add(id(error))
+    expected = isinstance(error, (OSError, aiohttp.ClientError)) or hasattr(error, "status")
+    if isinstance(error, Exception) and not expected and (frames := traceback.format_tb(error.__traceback__)[1:]):
+        error.add_note("Raised in:\n" + "".join(frames).rstrip())  # it may be a bug in a program's own client
+    # Not `clear_frames`: tasks may share an error, and to clear the frame of a waiting one would close it.
+    error.__traceback__ = None
+    if isinstance(error, aiohttp.ClientResponseError) and (request := error.request_info):
+        url = request.real_url.with_user(None)
+        error.request_info, error.history = aiohttp.RequestInfo(url, request.method, {}, url), ()  # type: ignore[arg-type]
+        error.args = (error.request_info, error.history)
+    elif isinstance(error, aiohttp.ClientConnectorError):
+        error.args = (str(error),)  # in place of the pool's key, which has the password of a proxy
+    for other in (error.__cause__, error.__context__, *getattr(error, "exceptions", ())):
+        _strip(other, done)

@@ -1,0 +1,129 @@
+"""A proxy that closes its TLS connection after each answer, and a reader that is slower than the network."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import StreamReader
+
+from informer import ApiError, ApiListerWatcher, ListOptions, connect
+from informer.client.http.body import Body
+from tests.clients import open_client
+from tests.kubeconfigs import isolate, write
+from tests.security.tls import Authority
+from tests.support import WIDGETS
+
+pytestmark = pytest.mark.every_host
+adjustable = pytest.mark.skipif(
+    not hasattr(StreamReader, "set_read_chunk_size"),
+    reason="aiohttp before 3.14 cannot enlarge the buffer of an answer",
+)
+ITEMS_PER_MB = 10
+
+
+@pytest.fixture(scope="module")
+def tls(tmp_path_factory: pytest.TempPathFactory) -> ssl.SSLContext:
+    return Authority.create(tmp_path_factory.mktemp("proxy") / "authority").server_context(demand=False)
+
+
+@pytest.fixture(autouse=True)
+def _slow_reader(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = Body.read
+
+    async def slow(body: Body) -> bytes:
+        first, part = not body.size, await read(body)
+        await asyncio.sleep(0.05 if first else 0.002)
+        return part
+
+    monkeypatch.setattr(Body, "read", slow)
+
+
+@cache
+def answer(megabytes: int, *, compressed: bool, announced: bool) -> bytes:
+    item = b'{"metadata":{"name":"w%d","namespace":"a","resourceVersion":"7"},"spec":"' + b"x" * 100_000 + b'"}'
+    body = b'{"items":[%b]}' % b",".join(item % number for number in range(megabytes * ITEMS_PER_MB))
+    body = gzip.compress(body, 1) if compressed else body
+    head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n"
+    head += b"Connection: close\r\n" * announced + b"Content-Encoding: gzip\r\n" * compressed
+    chunks = [body[at : at + 32_768] for at in range(0, len(body), 32_768)]
+    return head + b"\r\n" + b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in (*chunks, b""))
+
+
+@contextmanager
+def proxy(tls: ssl.SSLContext, megabytes: int, *, compresses: bool, announced: bool) -> Iterator[str]:
+    """In a thread, so that it writes and closes while the loop is busy."""
+
+    def serve() -> None:
+        with suppress(OSError):
+            while True:
+                with tls.wrap_socket(listener.accept()[0], server_side=True) as connection, suppress(OSError):
+                    compressed = b"gzip" in connection.recv(65_536) and compresses
+                    connection.sendall(answer(megabytes, compressed=compressed, announced=announced))
+                    connection.setblocking(False)
+                    connection.unwrap()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        thread = threading.Thread(target=serve)
+        thread.start()
+        try:
+            yield f"https://127.0.0.1:{listener.getsockname()[1]}"
+        finally:
+            with suppress(OSError):
+                listener.shutdown(socket.SHUT_RDWR)
+    thread.join()
+
+
+async def count(source: ApiListerWatcher) -> int:
+    return len((await source.list(ListOptions())).items)
+
+
+def own_client(url: str) -> Any:
+    return open_client("kubernetes_asyncio", url, verify_ssl=False)
+
+
+@pytest.mark.parametrize("compresses", [False, True])
+@pytest.mark.parametrize(
+    ("client", "megabytes", "announced"),
+    [
+        ("own", 4, True),
+        ("connect", 10, False),
+        pytest.param("own", 10, False, marks=adjustable),
+        pytest.param("own", 20, True, marks=adjustable),
+    ],
+)
+async def test_every_page_arrives(
+    tls: ssl.SSLContext,
+    client: str,
+    megabytes: int,
+    announced: bool,
+    compresses: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """When a page and the end of its connection come while the reader is busy, it should get all of it."""
+    isolate(monkeypatch, tmp_path)
+    with proxy(tls, megabytes, compresses=compresses, announced=announced) as url:
+        kubeconfig = write(tmp_path / "config", {"server": url, "insecure-skip-tls-verify": True})
+        async with connect(kubeconfig) if client == "connect" else own_client(url) as api:
+            assert await count(ApiListerWatcher(api, WIDGETS)) == megabytes * ITEMS_PER_MB
+
+
+@adjustable
+async def test_a_larger_page_without_notice(tls: ssl.SSLContext) -> None:
+    """When a page is larger than is read ahead, and nothing says that the connection will end, a second attempt should succeed."""
+    with proxy(tls, 20, compresses=True, announced=False) as url:
+        async with own_client(url) as api:
+            source = ApiListerWatcher(api, WIDGETS)
+            with suppress(ApiError):
+                await count(source)
+            assert await count(source) == 20 * ITEMS_PER_MB

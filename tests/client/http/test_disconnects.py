@@ -1,0 +1,108 @@
+"""However a connection ends, its reader knows within seconds."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import importlib
+import socket
+import struct
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from typing import Any
+
+import pytest
+from aiohttp.client_proto import ResponseHandler
+
+from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
+from informer.client.http.single_request import request
+from informer.testing import FakeApiServer
+from tests.clients import CLIENTS, open_client
+from tests.support import WIDGETS
+
+
+@pytest.fixture(params=["told", "polled"])
+def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "polled":  # as before aiohttp 3.12
+        monkeypatch.setattr(ResponseHandler, "closed", None, raising=False)
+
+
+@pytest.mark.usefixtures("_any_aiohttp")
+@pytest.mark.parametrize("package", CLIENTS)
+async def test_a_new_session_under_a_watch(package: str) -> None:
+    """When a program replaces the session of its client and closes the old one, the cache should go on within seconds."""
+    async with FakeApiServer([WIDGETS]) as server, open_client(package, server.url) as api:
+        async with InformerFactory(api) as factory:
+            informer = factory.informer(WIDGETS)
+            await asyncio.sleep(60)
+            new = importlib.import_module(f"{package}.client.rest").RESTClientObject(api.configuration)
+            old, api.rest_client = api.rest_client, new
+            await old.close()
+            server.create(WIDGETS, {"metadata": {"name": "a"}})
+            await asyncio.sleep(5)
+            assert (len(informer.lister), len(server.lists())) == (1, 1)
+
+
+@asynccontextmanager
+async def stalled(head: bytes) -> AsyncIterator[tuple[Any, list[asyncio.StreamWriter]]]:
+    """A client whose server sends this, and then waits for the test."""
+    writers = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(head)
+            writers.append(writer)
+            await reader.read()
+
+    async with await asyncio.start_server(serve, "127.0.0.1") as server:
+        async with open_client("kubernetes_asyncio", f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}") as api:
+            yield api, writers
+        await asyncio.sleep(1)
+
+
+async def watch(api: Any, busy: float = 0) -> None:
+    async with ApiListerWatcher(api, WIDGETS).watch(WatchOptions(resource_version="1", timeout=300)) as events:
+        await asyncio.sleep(busy)
+        async for _ in events:
+            pass
+
+
+READERS: dict[str, Callable[[Any], Any]] = {
+    "watch": watch,
+    "busy watch": lambda api: watch(api, busy=2),
+    "list": lambda api: ApiListerWatcher(api, WIDGETS).list(ListOptions()),
+    "write": lambda api: request(api, "POST", "/", body={}, timeout=30),
+}
+
+
+@pytest.mark.usefixtures("_any_aiohttp")
+@pytest.mark.parametrize("status", [200, 500])
+@pytest.mark.parametrize("end", ["closed client", "malformed chunk"])
+@pytest.mark.parametrize("reader", READERS)
+async def test_an_end_that_aiohttp_hides(reader: str, end: str, status: int) -> None:
+    """When aiohttp gives up a connection in the middle of an answer, any reader should get an ApiError within seconds."""
+    async with stalled(b"HTTP/1.1 %d X\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n" % status) as (api, writers):
+        reading = asyncio.create_task(READERS[reader](api))
+        await asyncio.sleep(1)
+        if end == "closed client":
+            await api.close()
+        else:
+            writers[0].write(b"no size\r\n")
+        with pytest.raises(ApiError, match="the connection broke" if status == 200 else "^500"):
+            await asyncio.wait_for(reading, 3)
+
+
+async def test_an_idle_connection_is_reset(caplog: pytest.LogCaptureFixture) -> None:
+    """When a connection is reset after its answer, nothing should be logged."""
+    async with stalled(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{") as (api, writers):
+        reading = asyncio.create_task(request(api, "GET", "/", timeout=30))
+        await asyncio.sleep(1)
+        writers[0].write(b"}")
+        assert await reading == b"{}"
+        writers[0].get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        writers[0].transport.abort()
+        await asyncio.sleep(60)
+    del reading, api
+    gc.collect()
+    assert not caplog.records
