@@ -74,6 +74,8 @@ def expression(
     inner, guard, member = _member(base, schema, step, typed=typed)
     if typed and inner is None:
         raise NoRuleError(f"the schema does not declare {step}, so only the policy can have a rule for it")
+    if kind == "absent" and not rest:
+        return guard
     if kind == "required" and not rest:
         return f"(!({guard}) && dyn({member}) != null)" if inner is None or inner.get("nullable") else f"!({guard})"
     return f"({guard} || {below(member, inner)})"

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, get_args
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from informer import checks
 from informer.checks.crd_schema import SchemaCheck, as_stored
@@ -20,13 +20,25 @@ from informer.client.discovery import document
 from informer.client.lister_watcher import CallsApi
 from informer.codec import kube_yaml
 from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
 from informer.core.resource import Resource
 
+UNKNOWN_FIELD = "no value is right for a field that the program does not know; rename or remove it"
 _COMMA = "\\,"  # inside a word of --allow
 
 
 def _required(path: str) -> FieldCheck:
     return FieldCheck(path, lambda _: None, "a value", nullable=False, required=True)
+
+
+class _Absent(FieldCheck):
+    """A field that must not be there, since a strict decoder does not know it."""
+
+    __slots__ = ()
+
+    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
+        return [evolve(problem, no_command=UNKNOWN_FIELD) for problem in super().__call__(obj)]
 
 
 KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
@@ -36,6 +48,7 @@ KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
     "timestamp": checks.timestamp,
     **{name: partial(checks.of_type, name=name) for name in get_args(TypeName)},
     "required": _required,
+    "absent": lambda path: _Absent(path, lambda _: "an unknown field", ""),
 }
 
 

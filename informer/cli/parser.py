@@ -21,6 +21,7 @@ _COMMANDS = """commands:
 None of them changes a cluster. `python -m informer scan --help` shows the options of scan."""
 _CODES = "exit codes: 0 clean, 1 bad objects found, 2 could not look, 130 interrupted"
 _SCAN = """examples:
+  kubectl logs deploy/karpenter | python -m informer scan --error -
   python -m informer scan nodepools -A --check duration:spec.nodeDrainTimeout
   python -m informer scan nodepools -A --crd-file new-version.yaml -o json
   python -m informer scan np --check duration:spec.nodeDrainTimeout --print-rules"""
@@ -64,7 +65,13 @@ def parser() -> argparse.ArgumentParser:
         epilog=f"{_SCAN}\n\n{_CODES}",
         formatter_class=raw,
     )
-    _target(scan)
+    _target(scan, resource="?")
+    scan.add_argument(
+        "--error",
+        metavar="TEXT",
+        help="find the objects that cause this error of a controller in Go, Java or Rust; - reads a whole log from "
+        "standard input. Searches all namespaces without -n, and needs no RESOURCE",
+    )
     scan.add_argument("-o", "--output", choices=("table", "json", "yaml"), default="table")
     scan.add_argument(
         "--print-rules",
@@ -93,9 +100,12 @@ def parser() -> argparse.ArgumentParser:
     return whole
 
 
-def _target(command: argparse.ArgumentParser) -> None:
+def _target(command: argparse.ArgumentParser, resource: str | None = None) -> None:
     command.add_argument(
-        "resource", metavar="RESOURCE", help="as kubectl takes it: nodepools, np, nodepools.v1beta1.example.com"
+        "resource",
+        nargs=resource,
+        metavar="RESOURCE",
+        help="as kubectl takes it: nodepools, np, nodepools.v1beta1.example.com",
     )
     command.add_argument(
         "--check",
@@ -160,6 +170,8 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     except argparse.ArgumentTypeError as error:
         whole.prog += f" {options.command}"
         whole.error(f"argument --check: {error}")
+    if options.command == "scan":
+        _require_one_question(whole, options)
     if getattr(options, "print_rules", False):
         if not options.check:
             whole.error("--print-rules needs at least one --check to make a rule of")
@@ -176,3 +188,12 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         if value is not None and not 0 <= value < float("inf"):
             whole.error(f"--{name} must be a number of seconds, not {value}")
     return options
+
+
+def _require_one_question(whole: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    """A scan is for a resource and its checks, or for an error."""
+    if options.error is None and options.resource is None:
+        whole.error("scan needs a RESOURCE, or --error with the error of a controller")
+    for name in ("check", "crd_schema", "crd_file", "model", "print_rules"):
+        if options.error is not None and getattr(options, name, None):
+            whole.error(f"--error makes its own check and prints it; run --{name.replace('_', '-')} without --error")

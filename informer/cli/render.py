@@ -54,9 +54,7 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
         by: what the objects were checked by, in words.
     """
     if report.bad:
-        rows = [row for entry in report.bad for row in _rows(entry, namespaced=resource.namespaced)]
-        head = ("NAMESPACE",) * resource.namespaced + ("NAME", "FIELD", "VALUE", "REASON")
-        yield from _columns(head, rows, style)
+        yield from problem_rows(report.bad, resource, style)
         yield ""
         commands = [command for entry in report.bad for command in entry.fix_commands()]
         if commands:
@@ -69,6 +67,12 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
                 yield f"  {excerpt(entry.key, 530)} {entry.termination}"
         yield ""
     yield style("bad" if report.bad or report.unidentifiable else "good", summary(report, resource, where, by))
+
+
+def problem_rows(entries: Iterable[QuarantinedObject], resource: Resource, style: Style) -> Iterable[str]:
+    """A table with a row per problem."""
+    rows = [row for entry in entries for row in _rows(entry, namespaced=resource.namespaced)]
+    return _columns(("NAMESPACE",) * resource.namespaced + ("NAME", "FIELD", "VALUE", "REASON"), rows, style)
 
 
 def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
@@ -117,7 +121,7 @@ def as_dict(
         "namespace": namespace,
         "checked": report.checked,
         "unidentifiable": report.unidentifiable,
-        "bad": [_entry(entry) for entry in report.bad],
+        "bad": [as_entry(entry) for entry in report.bad],
     }
 
 
@@ -131,7 +135,8 @@ def as_yaml(*documents: Any) -> str:
     return kube_yaml.dump(*documents).rstrip("\n")
 
 
-def _entry(entry: QuarantinedObject) -> dict[str, Any]:
+def as_entry(entry: QuarantinedObject) -> dict[str, Any]:
+    """One object of a report for a program."""
     return {
         "namespace": entry.namespace,
         "name": entry.name,

@@ -59,14 +59,14 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
     validations: list[dict[str, str]] = []
     notes: list[str] = []
     for one in asked:
-        message = f"{one.check.path} must be {one.check.expected}"
+        message = f"{one.check.path} must be {one.check.expected or one.kind}"
         try:
             validations.append({"expression": _for_policy(one, schema), "message": message})
         except cel.NoRuleError as error:
             notes.append(f"no rule for {one.check.path}: {error}")
             continue
-        # The rule of a required field stands at its parent, since that of an absent field is not asked.
-        last = one.check.steps[-1:] if one.check.required else ()
+        # A rule about whether a field is there stands at its parent, since that of an absent field is not asked.
+        last = one.check.steps[-1:] if one.kind in {"required", "absent"} else ()
         way, node, rest = cel.descend(schema, one.check.steps[: len(one.check.steps) - len(last)])
         try:
             _require_limits(schema, way)

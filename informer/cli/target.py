@@ -93,8 +93,7 @@ async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterato
         CommandError: there is no such thing, or the server refuses; also while the context is open.
     """
     async with connect(options.kubeconfig, options.context) as api:
-        user = f"context {api.context}" if api.context else "the account of this pod"
-        cluster = one_line(f"{api.configuration.host} ({user})")
+        cluster = cluster_name(api)
         try:
             resource = await resolve(api, options.resource, verb=verb, server=cluster)
             crd: Mapping[str, Any] = {}
@@ -116,6 +115,12 @@ async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterato
             yield Target(api, cluster, resource, namespace, named, source, crd, by_schema, wanted)
         except ApiError as error:
             raise CommandError(explain(error, cluster)) from None
+
+
+def cluster_name(api: ConnectedClient) -> str:
+    """The server and the context, for messages."""
+    user = f"context {api.context}" if api.context else "the account of this pod"
+    return one_line(f"{api.configuration.host} ({user})")
 
 
 def _namespace(options: argparse.Namespace, api: ConnectedClient, resource: Resource) -> str | None:

@@ -70,6 +70,7 @@ UNDECLARED: list[tuple[str, Any, Any]] = [
     ("object:spec.free.g", {}, []),
     ("string:spec.free.h[*][*].i[*]", [{"k": {"i": ["a"]}}], [{"k": {"i": {"l": 1}}}]),
     ("required:spec.free.j[*].k", [{"k": 1}], [{"k": 1}, {}]),
+    ("absent:spec.free.l.m", {"n": 1}, {"m": 1}),
 ]
 LOOSE = [check for check, _, _ in UNDECLARED]
 DURATIONS = ["10m", "1h30m", "-1.5h", "0", "+0", ".5s", "1.s", "5us", "5\u00b5s", "5\u03bcs", "2562047h47m16s"]

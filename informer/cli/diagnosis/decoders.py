@@ -1,0 +1,214 @@
+"""Reads the errors of Go's decoders, Jackson and serde: one row of `ROWS` for each kind of error.
+
+The text is only ever the subject of a pattern. Each repetition has a limit, so a hostile line costs linear time.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from attrs import evolve
+
+from informer.checks.value_types import RANGES
+from informer.cli.diagnosis import names
+from informer.cli.diagnosis.clues import Clues
+
+_LAYERS = 4  # klog inside JSON inside a container runtime's JSON has three
+_ESCAPE = re.compile(r"""\\(?:u([0-9a-fA-F]{4})|(x[0-9a-f]{2}(?:\\x[0-9a-f]{2}){0,3})|([nt"'/\\]))""")
+_BREAK = re.compile(r"\r?\n[ \t]*")
+
+# A value in quotes, whose end may be cut off. Go before 1.15 wrote some without quotes.
+_QUOTED = r'"(?P<value>(?:[^"\\\n]|\\.){0,500})(?P<end>")?'
+_VALUE = rf'(?:{_QUOTED}|(?P<bare>[^\s"\\,)\]]{{1,100}}))?'
+_NAME = r"(?P<name>[^\"'`\\\n]{1,300})"
+_JAVA = r"(?:instance of|value of type) `?(?P<java>[\w.$\[;]{1,300}?(?:<[^`\n]{0,500}>)?(?:\[\])?)`? "
+
+
+class Row(NamedTuple):
+    """A kind of error.
+
+    Attributes:
+        keyword: a part of every such error.
+        pattern: its groups are read by `_clues`. A space stands for any white space, since a line may be wrapped there.
+        given: the clues that follow from the kind of error alone.
+    """
+
+    keyword: str
+    pattern: str
+    given: Clues = Clues()
+
+
+_DURATION, _TIMESTAMP, _ENUM = (Clues(fault, "string") for fault in ("duration", "timestamp", "enum"))
+_TEXT = Clues(found="string")
+
+ROWS: Sequence[Row] = (
+    # Go: what a type makes of a string.
+    Row("time: unknown unit", rf'time: unknown unit "?(?P<piece>[^\s"\\]{{1,50}})?"?(?: in duration {_VALUE})?', _DURATION),
+    Row("time: missing unit", rf"time: missing unit(?: in duration {_VALUE})?", _DURATION),
+    Row("time: invalid duration", rf"time: invalid duration {_VALUE}", _DURATION),
+    Row("parsing time", r'parsing time "(?:\\?")(?P<bare>[^"\\\n]{0,100})\\?""', _TIMESTAMP),
+    Row("parsing time", rf'parsing time (?:{_QUOTED}(?= (?:as|:))|")', _TIMESTAMP),
+    Row("quantities must match", "quantities must match", Clues("quantity", "string")),
+    Row("of quantity", "unable to parse numeric part of quantity", Clues("quantity", "string")),
+    Row("parse quantity", r"unable to parse quantity\\?'s suffix", Clues("quantity", "string")),
+    Row("illegal base64", "illegal base64 data", Clues("base64", "string")),
+    Row("duration string", rf"not a valid duration string: {_QUOTED}", _TEXT),
+    # Go: encoding/json, and the converter of unstructured objects.
+    Row(
+        "cannot unmarshal",
+        r"cannot unmarshal (?:JSON )?(?P<found>string|number|bool|array|object)(?:ean)?(?: (?P<number>-?[0-9][0-9.eE+-]{0,400}))?"
+        r"(?: into Go (?:struct field (?P<fields>[\w.$/\[\]*-]{1,2000}?)|value) of type (?P<go>[\w.*\[\]]{1,300})"
+        r"| into Go struct field (?P<cut>[\w.$/\[\]*-]{1,2000})\.)?",
+    ),
+    Row("unknown field", rf'(?:json:|strict decoding error:) unknown field "{_NAME}"', Clues("absent")),
+    Row("cannot restore", r"cannot restore (?P<go>slice|map|struct) from:? (?P<found>\w{1,20})"),
+    Row("cannot convert", r"cannot convert (?P<found>int64|float64|string|bool) to (?P<go>[\w.]{1,100})"),
+    Row("unrecognized type", r"unrecognized type: (?P<go>string|bool|u?int[0-9]{0,2}|float[0-9]{2})\b"),
+    # Go: jsoniter.
+    Row("ReadString", r'ReadString: expects \\?" or n(?:, but found (?P<opening>\S))?', Clues("string")),
+    Row("ReadBool", r"ReadBool: expect t or f(?:, but found (?P<opening>\S))?", Clues("boolean")),
+    Row("expect { or n", r"expect \{ or n(?:, but found (?P<opening>\S))?", Clues("object")),
+    Row("expect [ or n", r"expect \[ or n(?:, but found (?P<opening>\S))?", Clues("array")),
+    Row(": overflow", r"(?:readU|ReadI|ReadUi)i?nt(?P<bits>8|16|32|64): overflow", Clues(found="number")),
+    Row("unexpected character", r"readUint(?P<bits>32|64): unexpected character"),
+    Row("float as int", "can not decode float as int", Clues("integer", "number")),
+    Row("invalid number", "readNumberAsString: invalid number", Clues("number")),
+    # Go: protobuf's JSON.
+    Row("google.protobuf.", rf"invalid google\.protobuf\.Duration value {_QUOTED}", _DURATION),
+    Row("google.protobuf.", rf"invalid google\.protobuf\.Timestamp value {_QUOTED}", _TIMESTAMP),
+    Row("for enum", r'unknown value "(?:\\?")?(?P<bare>[^"\\\n]{0,200})(?:\\?")?" for enum (?P<owner>[\w.]{0,200})', _ENUM),
+    Row("invalid value for", r"invalid value for (?P<go>\w{1,10}) (?:type|field (?P<name>\w{1,200})): " + rf"(?:{_QUOTED}|(?P<literal>[\w.+-]{{1,100}}|[\[{{]))"),
+    Row("unknown field", rf'\(line [0-9:]{{1,20}}\): unknown field "{_NAME}"', Clues("absent")),
+    Row("unknown field", rf'unknown field "{_NAME}" in (?P<owner>\w{{1,50}}\.[\w.]{{1,200}})', Clues("absent")),
+    Row("unexpected token", rf"\(line [0-9:]{{1,20}}\): unexpected token (?:{_QUOTED}|(?P<literal>[\w.+-]{{1,100}}|[\[{{]))"),
+    # Jackson.
+    Row("deserialize", rf"deserialize {_JAVA}from String {_QUOTED}: (?:value )?not one of [^\[\n]{{0,100}}(?:\[(?P<words>[^\]]{{1,2000}})\])?", _ENUM),
+    Row("deserialize", rf"deserialize {_JAVA}from String {_QUOTED}", _TEXT),
+    Row("deserialize", rf"deserialize {_JAVA}(?:out of|from [\w -]{{1,30}}\(token `JsonToken\.) (?P<found>START_[A-Z]{{5,6}}|VALUE_[A-Z_]{{4,12}})"),
+    Row("to deserialize from", r"to deserialize from (?P<found>String|Number|boolean) value \('?(?P<bare>[^\n]{0,500}?)'?\)", Clues("object")),
+    Row("out of range of", r"Numeric value \((?P<number>-?[0-9]{1,400})\) out of range of (?P<java>int|long)", Clues(found="number")),
+    Row("Unrecognized field", rf'Unrecognized field "{_NAME}"', Clues("absent")),
+    Row("creator property", rf"Missing required creator property '{_NAME}'", Clues("required")),
+    Row("resolve type id", r"resolve type id '(?P<bare>[^'\n]{0,200})'(?:[^=\n]{0,400}known type ids = \[(?P<words>[^\]]{1,2000})\])?", Clues("enum", "string")),
+    Row("No enum constant", r"No enum constant (?P<owner>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=[\s\\\"])", _ENUM),
+    Row("reference chain", "through reference chain"),
+    # serde.
+    Row("missing field", rf"missing field `{_NAME}`", Clues("required")),
+    Row("unknown field", rf"unknown field `{_NAME}`", Clues("absent")),
+    Row("unknown variant", r"unknown variant `(?P<bare>[^`\n]{0,200})`(?:, expected (?:one of )?(?P<words>`[^`]{1,100}`(?:(?:,| or) `[^`]{1,100}`){0,100})(?= at |[\"')\]]))?", _ENUM),
+    Row(
+        "invalid",
+        rf"invalid (?:type|value): (?P<found>string|integer|floating point|boolean|map|sequence|null|unit value)"
+        rf"(?: {_QUOTED}| `(?P<literal>[^`\n]{{1,400}})`)?(?:, expected (?P<rust>[\w -]{{1,100}}))?",
+    ),
+)  # fmt: skip
+
+PATTERNS = [(row, re.compile(re.sub(r"(?<!\\w) (?!-\])", r"\\s{0,40}", row.pattern))) for row in ROWS]
+KEYWORDS = frozenset("".join(row.keyword.split()) for row in ROWS) - {"invalid"} | {"invalidtype:", "invalidvalue:"}
+"""Without white space. A text with none of them has no error of `ROWS`."""
+
+_FOUND: Mapping[str, str] = {
+    **dict.fromkeys(("string", "String", "VALUE_STRING", '"'), "string"),
+    **dict.fromkeys(("number", "Number", "integer", "floatingpoint", "int64", "float64", *"-0123456789"), "number"),
+    **dict.fromkeys(("VALUE_NUMBER_INT", "VALUE_NUMBER_FLOAT"), "number"),
+    **dict.fromkeys(("bool", "boolean", "VALUE_TRUE", "VALUE_FALSE", "t", "f"), "boolean"),
+    **dict.fromkeys(("array", "slice", "sequence", "START_ARRAY", "["), "array"),
+    **dict.fromkeys(("object", "map", "START_OBJECT", "{"), "object"),
+    **dict.fromkeys(("null", "unitvalue", "VALUE_NULL"), "null"),
+}
+
+
+def read(record: str) -> Clues | None:
+    """The error in one record of a log, however it is quoted and wrapped; None when there is none that is known."""
+    lines = record.splitlines()
+    texts = [record, _BREAK.sub("", record)]
+    if len({len(line) for line in lines[:-1]}) == 1 and len(lines[0]) >= len(lines[-1]):  # as a terminal wraps
+        texts.reverse()
+    return max((clues for text in dict.fromkeys(texts) for clues in _layers(text)), key=_knowledge, default=None)
+
+
+def _layers(text: str) -> Iterator[Clues]:
+    """The error in a text as it is, and after each layer of quoting is taken off."""
+    for _ in range(_LAYERS):
+        if clues := _first_error(text):
+            yield clues
+        if (clues and clues.partial) or text == (text := _unescaped(text)):
+            return
+
+
+def _knowledge(clues: Clues) -> tuple[int, ...]:
+    told = (
+        clues.exact_value,
+        clues.complete,
+        len(clues.trail),
+        bool(clues.fault),
+        bool(clues.found),
+        bool(clues.words),
+    )
+    return (*told, len(clues.kind))
+
+
+def _unescaped(text: str) -> str:
+    def character(escape: re.Match[str]) -> str:
+        code, octets, letter = escape.groups()
+        if octets:
+            return bytes.fromhex(octets.replace("\\", "").replace("x", "")).decode("utf-8", "replace")
+        return chr(int(code, 16)) if code else {"n": "\n", "t": "\t"}.get(letter, letter)
+
+    return _ESCAPE.sub(character, text)
+
+
+def _first_error(text: str) -> Clues | None:
+    flat = "".join(text.split())
+    for row, pattern in PATTERNS:
+        if row.keyword.replace(" ", "") in flat and (match := pattern.search(text)):
+            groups = {name: part for name, part in match.groupdict().items() if part is not None}
+            return names.with_place(_clues(row.given, groups), text, match.start())
+    return None
+
+
+def _clues(given: Clues, groups: Mapping[str, str]) -> Clues:
+    for name, part in groups.items():
+        if name in _GROUPS:
+            given = evolve(given, **_GROUPS[name](part))
+    if "value" in groups:
+        given = evolve(given, found="string", value=_unescaped(groups["value"]), partial="end" not in groups)
+    if given.found == given.fault == "string":  # of Java's types, a string is all that is known
+        given = evolve(given, fault="")
+    return given
+
+
+def _literal(text: str) -> dict[str, Any]:
+    found = "null" if text == "null" else _FOUND.get(text[0], "")
+    return {"found": found, "value": text if found in {"number", "boolean"} else None}
+
+
+def _wanted(fault: str, name: str) -> dict[str, Any]:
+    """A type of the program's own is no fault that has a name, but may have the name of its field."""
+    return {"fault": fault} if fault else {"owner": name}
+
+
+def _words(text: str) -> dict[str, Any]:
+    return {"words": tuple(re.findall(r"`([^`]*)`", text) or [word.strip() for word in text.split(",")])}
+
+
+# What each group of a pattern tells, from the least to the most certain where two tell the same.
+_GROUPS: Mapping[str, Callable[[str], dict[str, Any]]] = {
+    "found": lambda text: {"found": _FOUND.get("".join(text.split()), "")},
+    "opening": lambda text: {"found": _FOUND.get(text, "")},
+    "piece": lambda text: {"value": text, "partial": True},
+    "bare": lambda text: {"value": text, "partial": False},
+    "number": lambda text: {"value": text},
+    "literal": _literal,
+    "name": lambda text: {"trail": names.dotted(text) if re.match(r"(spec|status)\.", text) else (text,)},
+    "fields": names.go_fields,
+    "cut": lambda text: names.go_fields(text, cut=True),
+    "words": _words,
+    "owner": lambda text: {"owner": text},
+    "bits": lambda text: {"fault": f"int{text}" if f"int{text}" in RANGES else "integer"},
+    "go": lambda text: _wanted(names.go_type(text), text),
+    "java": lambda text: _wanted(names.java_type(text), text),
+    "rust": lambda text: _wanted(names.rust_type(text), text),
+}

@@ -1,0 +1,95 @@
+"""Finds the different errors in a log of any size."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import BinaryIO
+
+from attrs import define, field
+
+from informer.cli.diagnosis import decoders
+from informer.cli.diagnosis.clues import Clues
+
+MAX_LINE = 1 << 20
+MAX_ERRORS = 50
+_MAX_LINES = 40  # of one wrapped error
+_REMEMBERED = 4096
+
+# A record begins with a time, a level or the like, perhaps behind the prefix of `kubectl logs --prefix`.
+_BEGINNING = re.compile(
+    rb'(?:\[pod/\S+ )?(?:[IWEF][0-9]{4} |\[?[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9]|\{"\w+": ?["0-9]|(?:time|ts|level)='
+    rb"|\[?(?:INFO|WARN|ERROR|DEBUG)|[Ee]rror:|[Ff]ailed to |\s*$)"
+)
+_TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
+_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+_KEYWORD = re.compile("|".join(map(re.escape, sorted(decoders.KEYWORDS))).encode())
+_CHAIN = b"referencechain"
+
+
+@define
+class Log:
+    """The errors of a log.
+
+    Attributes:
+        errors: each once, at most `MAX_ERRORS`.
+        more: there were more different ones.
+        skipped: how many lines were longer than `MAX_LINE` bytes.
+    """
+
+    errors: list[Clues] = field(factory=list)
+    more: bool = False
+    skipped: int = 0
+
+    @classmethod
+    def read(cls, stream: BinaryIO) -> Log:
+        """Read to the end, holding one record at a time."""
+        log = cls()
+        seen: set[int] = set()  # a controller repeats its error every few seconds
+        for record in log._records(stream):
+            text = _COLOUR.sub("", record.decode("utf-8", "replace"))
+            if (digest := hash(_TIME.sub("", text))) not in seen:
+                if len(seen) >= _REMEMBERED:
+                    seen.clear()
+                seen.add(digest)
+                if clues := decoders.read(text):
+                    log._add(clues)
+        return log
+
+    def _add(self, clues: Clues) -> None:
+        if any(known.covers(clues) for known in self.errors):
+            return
+        self.errors = [known for known in self.errors if not clues.covers(known)]
+        if len(self.errors) < MAX_ERRORS:
+            self.errors.append(clues)
+        else:
+            self.more = True
+
+    def _records(self, stream: BinaryIO) -> Iterator[bytes]:
+        """Each line that may have an error, with the lines that it is wrapped over."""
+        lines: list[bytes] = []
+        size, has_error, tail = 0, False, b""
+        for line in self._lines(stream):
+            flat = line.translate(None, b" \t\r\n")
+            keyword = _KEYWORD.search(flat)
+            another = has_error and keyword and keyword[0] != _CHAIN
+            if another or _BEGINNING.match(line) or (has_error and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
+                if has_error:
+                    yield b"".join(lines)
+                lines, size, has_error, tail = [], 0, False, b""
+            has_error = has_error or bool(keyword or (tail and _KEYWORD.search(tail + flat[:30])))
+            lines.append(line)
+            size, tail = size + len(line), (tail + flat)[-30:]
+            while not has_error and (len(lines) > _MAX_LINES // 2 or size > MAX_LINE + 1):
+                size -= len(lines.pop(0))
+        if has_error:
+            yield b"".join(lines)
+
+    def _lines(self, stream: BinaryIO) -> Iterator[bytes]:
+        while line := stream.readline(MAX_LINE + 1):
+            if len(line) <= MAX_LINE or line.endswith(b"\n"):
+                yield line
+                continue
+            self.skipped += 1
+            while line and not line.endswith(b"\n"):
+                line = stream.readline(MAX_LINE)

@@ -1,0 +1,207 @@
+"""The check that an error becomes: first it collects the places that fit, then it reports the values at the bad ones."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from attrs import Factory, define, frozen
+
+from informer.checks.crd_schema import Schema
+from informer.cli.checks import CheckOption
+from informer.cli.diagnosis.clues import Clues
+from informer.cli.diagnosis.evidence import Evidence, Finding, Verdict, values_at
+from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of
+from informer.codec.fields import Found, Steps
+from informer.core.objects import KubeObject
+from informer.core.problems import Problem
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.degraded.scan import ScanReport, scan
+from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
+
+# Together less than a page of 500 objects.
+_SAMPLE = 100
+_EXAMPLES = 20  # of one place
+_KEPT = 300
+_SAMPLE_BYTES = 8 << 20
+_PLACES = 2000
+
+
+@define
+class _Examples:
+    """The first objects with a suspect at one place, and their values there; `more` when not all are kept."""
+
+    objects: dict[str, KubeObject] = Factory(dict)
+    values: set[bytes] = Factory(set)
+    more: bool = False
+
+
+class Survey:
+    """One error in one resource. As a check it finds nothing, and remembers what `judge` needs in bounded memory.
+
+    Attributes:
+        findings: for the places that are not good, after `judge`.
+        overflowed: there were too many places to remember all.
+    """
+
+    def __init__(self, clues: Clues, schema: Schema, *, kind_known: bool, sensitive: bool) -> None:
+        self._suspects = Suspects(clues, schema)
+        self._kind_known, self._sensitive = kind_known, sensitive
+        self._places: dict[Place, _Examples] = {}
+        self._kept: set[str] = set()
+        self._sample: list[KubeObject] = []
+        self._seen = 0
+        self._random = random.Random(0)
+        self._missing = dict(_required(schema, str(clues.trail[-1]))) if clues.fault == "required" else None
+        self.findings: dict[Place, Finding] = {}
+        self.overflowed = False
+
+    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
+        """Take an object into account."""
+        self._offer(obj)
+        self._collect(obj)
+        return ()
+
+    def judge(self) -> None:
+        """Decide about each place, once all objects are seen."""
+        for obj in self._sample if self._missing is not None else ():  # later objects have shown more places
+            self._collect(obj)
+        evidence = Evidence(self._suspects, [obj.raw for obj in self._sample], self._kind_known, self._sensitive)
+        for place, examples in self._places.items():
+            finding = evidence.judge(place, [obj.raw for obj in examples.objects.values()], examples.values)
+            if finding.verdict is not Verdict.GOOD:
+                self.findings[place] = finding
+
+    def examples(self, verdict: Verdict) -> Sequence[_Examples]:
+        """What is kept of the places with a verdict."""
+        return [self._places[place] for place, finding in self.findings.items() if finding.verdict is verdict]
+
+    def problems(self, obj: KubeObject, verdict: Verdict) -> Iterator[Problem]:
+        """The problems of an object at the places with a verdict."""
+        for place, found in self._find(obj.raw):
+            if (finding := self.findings.get(place)) and finding.verdict is verdict:
+                yield finding.problem(found)
+
+    def _find(self, raw: bytes) -> Iterator[tuple[Place, Found]]:
+        if self._missing is None:
+            return self._suspects.find(raw)
+        return (
+            (Place(steps, Trail.NONE, stance), found)
+            for steps, stance in self._missing.items()
+            for found in values_at(raw, steps, absent=True)
+            if not found.raw
+        )
+
+    def _offer(self, obj: KubeObject) -> None:
+        """Keep an even sample of the objects that may have the field (reservoir sampling)."""
+        slot = self._seen if self._seen < _SAMPLE else int(self._random.random() * (self._seen + 1))
+        if slot >= _SAMPLE:
+            self._seen += 1
+        elif self._missing is not None or self._suspects.is_peer(obj.raw):
+            self._seen += 1
+            self._sample[slot : slot + 1] = [obj]
+            while len(self._sample) > 2 and sum(len(one.raw) for one in self._sample) > _SAMPLE_BYTES:
+                del self._sample[0]
+            if self._missing is not None and len(self._missing) < _EXAMPLES:
+                self._missing = dict.fromkeys(self._suspects.places_of_name(obj.raw), Stance.SILENT) | self._missing
+
+    def _collect(self, obj: KubeObject) -> None:
+        for place, found in self._find(obj.raw):
+            examples = self._places.get(place)
+            if examples is None:
+                if place.stance is Stance.ASKS and place.trail is not Trail.EXACT and not self._suspects.clues.of_text:
+                    continue  # good whatever else is seen
+                if len(self._places) >= _PLACES:
+                    self.overflowed = True
+                    continue
+                examples = self._places[place] = _Examples()
+            if obj.key in examples.objects:
+                continue
+            if len(examples.objects) < _EXAMPLES and (len(self._kept) < _KEPT or obj.key in self._kept):
+                self._kept.add(obj.key)
+                examples.objects[obj.key] = obj
+                examples.values.add(found.raw)
+            else:
+                examples.more = True
+
+
+def _required(schema: Schema, name: str, steps: Steps = ()) -> Iterator[tuple[Steps, Stance]]:
+    """The places at which a schema declares a field, and those of its parents that it cannot be without."""
+    for step, part in [*schema.get("properties", {}).items(), (None, schema_of(schema, (None,)))]:
+        required = step in schema.get("required", ())
+        below = dict(_required(part, name, (*steps, step))) if part else {}
+        yield from below.items()
+        needed = any(len(path) == len(steps) + 2 and stance is Stance.REFUSES for path, stance in below.items())
+        if step == name or (required and needed):
+            yield (*steps, step), Stance.REFUSES if required else Stance.SILENT
+
+
+@frozen
+class Diagnosis:
+    """The result for one resource.
+
+    Attributes:
+        resource: what was searched.
+        report: as that of any scan.
+        possible: objects that fit an error without being shown to cause it; not those that are bad.
+        incomplete: there may be more possible ones.
+        options: the checks that find the bad ones again.
+    """
+
+    resource: Resource
+    report: ScanReport
+    possible: Sequence[QuarantinedObject]
+    incomplete: bool
+    options: Sequence[CheckOption]
+
+
+async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey], request_timeout: float) -> Diagnosis:
+    """List the objects once, and again only when more of them are bad than were kept.
+
+    Raises:
+        ApiError: as `scan`.
+    """
+    whole = await scan(source, checks=surveys, request_timeout=request_timeout)
+    for survey in surveys:
+        survey.judge()
+
+    async def having(verdict: Verdict) -> Sequence[QuarantinedObject]:
+        kept = [examples for survey in surveys for examples in survey.examples(verdict)]
+        again = verdict is Verdict.BAD and any(examples.more for examples in kept)
+        objects = {key: obj for examples in kept for key, obj in examples.objects.items()}
+        report = await scan(
+            source if again else _Kept(source.resource, objects),
+            checks=[lambda obj: [problem for survey in surveys for problem in survey.problems(obj, verdict)]],
+            request_timeout=request_timeout,
+        )
+        return report.bad
+
+    bad = {entry.key: entry for entry in [*whole.bad, *await having(Verdict.BAD)]}
+    findings = [finding for survey in surveys for finding in survey.findings.values()]
+    options = {tuple(one.option.arguments): one.option for one in findings if one.verdict is Verdict.BAD and one.option}
+    return Diagnosis(
+        source.resource,
+        ScanReport(whole.checked, tuple(bad.values()), whole.unidentifiable),
+        [entry for entry in await having(Verdict.POSSIBLE) if entry.key not in bad],
+        any(survey.overflowed or any(one.more for one in survey.examples(Verdict.POSSIBLE)) for survey in surveys),
+        [*options.values()],
+    )
+
+
+@frozen
+class _Kept:
+    """Objects in memory as the source of a scan."""
+
+    resource: Resource
+    _objects: Mapping[str, KubeObject]
+
+    async def list(self, _options: ListOptions, /) -> Page[KubeObject]:
+        return Page(
+            [Item(key, obj.uid, obj.resource_version, {}, obj) for key, obj in sorted(self._objects.items())], ""
+        )
+
+    def watch(self, _options: WatchOptions, /) -> AbstractAsyncContextManager[Any]:
+        raise NotImplementedError("a scan only lists")

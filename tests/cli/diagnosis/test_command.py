@@ -1,0 +1,245 @@
+"""`scan --error`: which objects are bad, which are possible, and what is printed."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+import shlex
+from typing import Any
+
+import pytest
+
+from informer import Resource
+from informer.cli.diagnosis import survey
+from informer.testing import FakeApiServer, faults, match
+from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
+
+pytestmark = pytest.mark.usefixtures("kubeconfig")
+
+SHOPS = Resource("shop.test", "v1", "shops", kind="Shop")
+LIST = "failed to list *v1beta1.NodePool: "
+WEEK = 'time: unknown unit "w" in duration "1w"'
+QUANTITY = "quantities must match the regular expression"
+TEXT, ANY = {"type": "string"}, {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+
+
+def go(found: str, trail: str, wanted: str) -> str:
+    return f"{LIST}json: cannot unmarshal {found} into Go struct field Inner.items.{trail} of type {wanted}"
+
+
+def java(error: str, *links: str) -> str:
+    return f'{error} (through reference chain: a.NodePool["spec"]{"".join(f"->a.B[{link}]" for link in links)})'
+
+
+def create(server: FakeApiServer, name: str, spec: Any, resource: Resource = NODEPOOLS) -> None:
+    repeated = {"kubectl.kubernetes.io/last-applied-configuration": json.dumps({"spec": spec})}
+    server.create(resource, pool(name, labels={"keep": "1w"}, annotations=repeated) | {"spec": spec})
+
+
+def fields(entries: list[dict[str, Any]]) -> list[str]:
+    return [f"{entry['name']} {problem['field']}" for entry in entries for problem in entry["problems"]]
+
+
+# The line, the schema of `spec`, good specs, the bad one, its field, and the check that is printed.
+CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = {
+    "a word beside durations": (
+        LIST + WEEK, None, [{"keep": "1h"}, {"keep": "Never", "env": [{"value": "1w"}], "labels": {"ttl": "1w"}}],
+        {"keep": "1w"}, "spec.keep", "duration:spec.keep --allow=Never",
+    ),
+    "a word that only the schema has": (
+        LIST + WEEK, {"after": TEXT | {"pattern": "^([0-9]+)|(Never)$"}}, [],
+        {"after": "1w"}, "spec.after", "duration:spec.after --allow=Never",
+    ),
+    "a field whose pattern asks for weeks": (
+        WEEK, {"ttl": TEXT | {"format": "duration"}, "retention": TEXT | {"pattern": "^[0-9]+[hdw]$"}}, [{"retention": "1w"}],
+        {"ttl": "1w"}, "spec.ttl", "duration:spec.ttl",
+    ),
+    "a quantity without a value": (
+        LIST + QUANTITY, None, [{"version": "1.2.3", "size": "large"}, {"version": "1.2", "size": "small"}],
+        {"pods": [{"resources": {"requests": {"storage": "10GB"}}}]},
+        "spec.pods[0].resources.requests.storage", "quantity:spec.pods[*].resources.requests.storage",
+    ),
+    "lists and embedded structs": (
+        go("string", "spec.Common.zones.size", "int32"), None, [{"size": "large", "zones": [{"size": 1, "disk": {"size": "1Gi"}}]}] * 2,
+        {"zones": [{"size": 1}, {"size": "2"}]}, "spec.zones[1].size", "int32:spec.zones[*].size",
+    ),
+    "a key of a map": (
+        go("bool", "spec.template.labels", "string"), None, [{"paused": True, "template": {"paused": True}}],
+        {"template": {"labels": {"a.b/c": True}}}, 'spec.template.labels["a.b/c"]', "string:spec.template.labels[*]",
+    ),
+    "a map is no bad string": (
+        go("object", "spec.selector", "string"), None, [{"selector": {"a": "b"}}, {"selector": {"c": "d"}}],
+        {"selector": {"match": {"a": "b"}}}, "spec.selector.match", "string:spec.selector[*]",
+    ),
+    "the items of a list are no bad lists": (
+        go("string", "spec.hosts", "[]string"), None, [{"hosts": ["a"]}, {"hosts": ["b", "c"]}],
+        {"hosts": "a"}, "spec.hosts", "array:spec.hosts",
+    ),
+    "a map for a list, and no other object": (
+        go("object", "spec.tolerations", "[]v1.Toleration"), None, [],
+        {"tolerations": {"key": "a"}}, "spec.tolerations", "array:spec.tolerations",
+    ),
+    "a type of the program's own": (
+        go("string", "spec.env", "v1.EnvVar"), None, [{"env": [{"name": "a", "value": "b"}]}] * 2,
+        {"env": [{"name": "a"}, "b=c"]}, "spec.env[1]", "object:spec.env[*]",
+    ),
+    "a number that is too large": (
+        "v1beta1.NodePool.Spec: v1beta1.NodePoolSpec.Other: Size: readUint32: overflow",
+        {"size": {"type": "integer", "format": "int32"}, "disk": {"type": "object", "properties": {"size": {"type": "integer", "format": "int64"}}}},
+        [{"size": 1, "disk": {"size": 2**40}}], {"size": 2**40}, "spec.size", "int32:spec.size",
+    ),
+    "jsoniter's excerpt": (
+        ('v1beta1.NodePool.Spec: v1beta1.NodePoolSpec.Keys: decode base64: illegal base64 data at input byte 4, error found in'
+        ' #10 byte of ...|"nobase64!"}}|..., bigger'), None, [{"name": "no base64"}],
+        {"keys": {"a": "nobase64!"}}, "spec.keys.a", "base64:spec.keys[*]",
+    ),
+    "no trail, and a schema that has changed": (
+        "json: cannot unmarshal number into Go value of type string", {"version": TEXT, "size": {"type": "integer"}},
+        [{"version": "5", "size": 5}], {"version": 5, "size": 5}, "spec.version", "string:spec.version",
+    ),
+    "Jackson's enum": (
+        java('Cannot deserialize value of type `a.M` from String "on": not one of the values accepted for Enum class: [On, Off]', '"modes"', "0"),
+        None, [{"modes": ["On"], "other": ["on"]}], {"modes": ["on"]}, "spec.modes[0]", "enum:spec.modes[*] --allow=On --allow=Off",
+    ),
+    "an unknown field": (
+        java('Unrecognized field "colour"', '"disk"', '"colour"'), None, [{"colour": "red", "disk": {}}],
+        {"disk": {"colour": "red"}}, "spec.disk.colour", "absent:spec.disk.colour",
+    ),
+    "serde's missing field": (
+        "missing field `host` at line 1 column 9",
+        {"routes": {"type": "array", "items": {"type": "object", "required": ["host"], "properties": {"host": TEXT}}}},
+        [{"routes": [{"host": "a"}]}, {}], {"routes": [{"host": "a"}, {}]}, "spec.routes[1].host", "required:spec.routes[*].host",
+    ),
+    "a value made to break out": (
+        LIST + r'time: invalid duration "$(id) \" .* \x1b[2J"', None, [{"timeout": "1s", "title": "$(id)"}],
+        {"timeout": '$(id) " .* \x1b[2J'}, "spec.timeout", "duration:spec.timeout",
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", CASES)
+async def test_the_bad_one_and_no_other(server: FakeApiServer, cli: Cli, name: str) -> None:
+    """When good objects resemble the bad one, it should name that alone, print a check that does too, and then find none."""
+    line, schema, good, bad, field, check = CASES[name]
+    if schema:
+        server.create(CRDS, nodepools_crd(**schema))
+    for number, spec in enumerate(good):
+        create(server, f"good-{number}", spec)
+    create(server, "bad", bad)
+    found = await cli("scan", "--error", line, "-o", "json")
+    assert (found.code, fields(found.json["bad"])) == (1, [f"bad {field}"])
+    assert len(found.json["bad"][0]["commands"]) == (not check.startswith("absent"))
+    assert found.json["checks"] == [{"resource": str(NODEPOOLS), "arguments": ["--check", *check.split()]}]
+
+    printed = (await cli("scan", "--error", line)).out
+    assert printed.replace("\n", "").isprintable()
+    (again,) = [shlex.split(one) for one in printed.splitlines() if one.startswith("  kube-informer ")]
+    assert fields((await cli(*again[1:], "-o", "json")).json["bad"]) == [f"bad {field}"]
+
+    server.delete(NODEPOOLS, "bad", namespace="clusters")
+    after = await cli("scan", "--error", line, "-o", "json")
+    assert (after.code, after.json["bad"]) == (0, [])
+
+
+async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer, cli: Cli) -> None:
+    """When each line meets a cluster with the good objects of all cases, spread over kinds by chance, it should accuse none."""
+    chance = random.Random(7)
+    server.add_resource(SHOPS)
+    specs = [spec for _, _, good, *_ in CASES.values() for spec in good if "size" not in spec]
+    for number, spec in enumerate(specs * 3):
+        create(server, f"good-{number}", spec, chance.choice([NODEPOOLS, SHOPS]))
+    for line, *_ in CASES.values():
+        assert (await cli("scan", "--error", line, "-o", "json")).json["bad"] == [], line
+
+
+@pytest.mark.parametrize(
+    ("line", "specs", "possible"),
+    [
+        (WEEK, [{"keep": "1w"}, {"keep": "1h"}], "spec.keep"),
+        (LIST + WEEK, [{"keep": "1w"}], "spec.keep"),
+        (go("object", "spec.name", "string"), [{"name": {"a": "b"}}], "spec.name"),
+        (
+            LIST + "json: cannot unmarshal string into Go value of type int",
+            [{"port": "http"}, {"port": 80}],
+            "spec.port",
+        ),
+        ("missing field `host`", [{"route": {}}, {"route": {"host": "a"}}], "spec.route.host"),
+    ],
+)
+async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[Any], possible: str) -> None:
+    """When the clues do not decide, it should show the object apart, without a command, and not call the cluster clean."""
+    for number, spec in enumerate(specs):
+        create(server, f"p{number}", spec)
+    found = await cli("scan", "--error", line, "-o", "json")
+    assert (found.code, found.json["bad"], fields(found.json["possible"])) == (0, [], [f"p0 {possible}"])
+    assert found.json["possible"][0]["commands"] == []
+    printed = (await cli("scan", "--error", line)).out
+    assert "kubectl" not in printed
+    assert printed.endswith(": none shown to be bad, 1 possible\n")
+
+
+async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a log has errors about two kinds, it should say what it understood, and search all namespaces for each."""
+    server.add_resource(SHOPS)
+    server.create(NODEPOOLS, pool("a", "1w", namespace="elsewhere"))
+    create(server, "b", {"resources": {"limits": {"memory": "1GB"}}}, SHOPS)
+    log = f"{LIST}{WEEK}\n{'x' * 2**21}\nFailed to watch *v1.Shop: {QUANTITY}\n" * 2
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(log.encode())))
+    found = await cli("scan", "--error", "-")
+    assert found.out.splitlines()[:2] == [
+        'understood: kind: NodePool; fault: a string that is not a duration; value: "1w" (not given: trail)',
+        "understood: kind: Shop; fault: a string that is not a quantity (not given: value, trail)",
+    ]
+    assert found.out.endswith("searched 2 objects of 2 resources in the whole cluster: 2 bad\n")
+    assert "note: skipped 2 lines of more than 1 MB" in found.err
+    assert (await cli("scan", "--error", LIST + WEEK, "-n", "clusters")).code == 0
+
+
+async def test_more_bad_objects_than_are_kept(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When more objects are bad than it keeps, and more are there than its sample, it should still name all."""
+    monkeypatch.setattr(survey, "_SAMPLE", 10)
+    for number in range(90):
+        server.create(NODEPOOLS, pool(f"p{number}", "1h" if number % 3 else "1w"))
+    found = await cli("scan", "nodepools", "--error", WEEK, "-o", "json")
+    assert (len(found.json["bad"]), found.json["checked"], found.json["kind"]) == (30, 90, "NodePool")
+
+
+async def test_a_resource_that_cannot_be_listed(server: FakeApiServer, cli: Cli) -> None:
+    """When one custom resource is forbidden, it should search the others, name that one, and not exit with 0."""
+    server.add_resource(SHOPS)
+    server.faults.add(match(verb="list", resource=SHOPS), faults.status_answer(403, "Forbidden", "no"), times=None)
+    found = await cli("scan", "--error", "failed to list *v1.Unicorn: " + WEEK)
+    assert found.code == 2
+    assert found.out.endswith("none fits the error; 1 could not be listed\n")
+    assert "has no kind Unicorn" in found.err
+    assert "could not list shops.v1.shop.test: 403" in found.err
+    assert "403" in (await cli("scan", "shops", "--error", WEEK)).error
+
+
+async def test_a_secret(server: FakeApiServer, cli: Cli) -> None:
+    """When the resource is sensitive, no value of an object should be printed, not even as a word to allow."""
+    secrets = Resource("", "v1", "secrets", kind="Secret")
+    server.add_resource(secrets)
+    for name, value in {"a": "1w", "b": "planted", "c": "1h"}.items():
+        server.put_raw(
+            secrets, name, json.dumps(pool(name) | {"data": {"timeout": value}}).encode(), namespace="clusters"
+        )
+    found = await cli("scan", "secrets", "--error", WEEK)
+    assert found.code == 1
+    assert "planted" not in found.out + found.err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (["--error", "connection refused"], "give the whole line, or the whole log with --error -"),
+        (["--error", ""], "found no error of a decoder"),
+        (["--error", __file__], "--error - < "),
+        (["--error", WEEK, "--crd-schema"], "run --crd-schema without --error"),
+        ([], "needs a RESOURCE, or --error"),
+    ],
+)
+async def test_what_it_cannot_use(cli: Cli, arguments: list[str], says: str) -> None:
+    """When there is no error that it understands, it should exit with 2 and say what to try."""
+    assert says in (await cli("scan", *arguments)).error
