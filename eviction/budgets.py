@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import math
 import threading
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
+from eviction._budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - released here
 from eviction._seconds import at_least
 from eviction.pods import FINISHED, PodLike, PodRef, identity, read
-from eviction.refusal import Refusal, RefusalKind
+from eviction.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -18,16 +20,29 @@ if TYPE_CHECKING:
 
 __all__ = ["BudgetIndex"]
 
-MIN_GAP: Final = 1.0
-"""Seconds between a refusal and the attempt that a change of its budget allows."""
-
 # A timer that fires a little early must not find the status still valid that it was set to outlast.
 _EARLY: Final = 1e-3
 
-Verdict: TypeAlias = Literal["allowed", "blocked", "unknown"]
+_TURN_SECONDS: Final = 5.0
+"""How long a probe that is due waits for the key whose pod has its turn."""
+_REMEMBER_SECONDS: Final = 3600.0
 
-Place: TypeAlias = tuple[str, str]
-"""Namespace and name of a budget. An empty name stands for "some budget of this namespace"."""
+
+@define
+class _Budget(Budget):
+    """A budget in the index. Times are on the throttle's clock.
+
+    Attributes:
+        confirmed_at: When it was seen, or when the server confirmed it.
+        probed_at: When the server last answered for it, or it was first seen without headroom.
+        mark: The throttle's mark when it was seen.
+        released: Keys that were released because of it since it was seen.
+    """
+
+    confirmed_at: float = 0.0
+    probed_at: float = 0.0
+    mark: int = 0
+    released: int = 0
 
 
 @define
@@ -51,9 +66,11 @@ class BudgetIndex:
         index = BudgetIndex(throttle, wake=queue.put_nowait)
         index.follow(informer)  # of PodDisruptionBudgets
 
-    The server has the last word. A budget's status is believed for `probe_every` seconds after it arrived, or after the server
-    confirmed it. Then one pod of the budget is tried, and if it can be evicted, the others are tried as well. So if the watch
-    of the budgets dies, no pod waits for more than an interval.
+    The server has the last word. Every `probe_every` seconds one pod of a closed budget is tried, each in turn, and if it can
+    be evicted, the others are tried as well. So if the watch of the budgets dies, no pod waits for more than an interval.
+
+    A refused request can be a signal: KubeVirt's webhook starts a migration. So each pod of a budget that cannot open by itself
+    is tried once, at once, and a pod that has finished ends the wait of its key.
 
     Can be fed from another thread. `wake` is called without a lock, in the thread that brought the change.
 
@@ -85,6 +102,7 @@ class BudgetIndex:
         self._quarantined: dict[str, set[str]] = {}
         self._waiters: dict[Place, dict[Hashable, _Waiter]] = {}
         self._places: dict[Hashable, dict[Place, None]] = {}
+        self._refused_at: dict[str, float] = {}  # by the pod's uid, oldest first
         self._order = 0
 
     # ------------------------------------------------------------------ fed by an informer
@@ -122,17 +140,22 @@ class BudgetIndex:
         Raises:
             ValueError: It has no name or no namespace.
         """
-        learned = _Budget.read(
-            budget if updated is None else updated,
-            api_version=api_version,
-            now=self._throttle.now(),
-            mark=self._throttle.mark(),
-        )
+        learned = _Budget.read(budget if updated is None else updated, api_version=api_version)
+        learned.confirmed_at = learned.probed_at = self._throttle.now()
+        learned.mark = self._throttle.mark()
         with self._lock:
+            before = self._budgets.get(learned.namespace, {}).get(learned.name)
+            if before is not None and not before.headroom:
+                learned.probed_at = before.probed_at
+            lost_pod = before is not None and learned.needs_all and learned.healthy < before.healthy
             self._budgets.setdefault(learned.namespace, {})[learned.name] = learned
             self._quarantined.get(learned.namespace, set()).discard(learned.name)
             released = list(self._freed_by(learned))
+            # The pod may have finished. Only a pass sees that, so these keys are woken but not released.
+            woken = list(self._waiters.get((learned.namespace, learned.name), ())) if lost_pod else []
         self._release(released)
+        for key in woken:
+            self._wake(key)
 
     def drop(self, budget: Any, /) -> None:
         """Learn that a budget was deleted, and release the keys that only it blocked. Fits `on_delete(last)`."""
@@ -223,15 +246,15 @@ class BudgetIndex:
     def predict_refusals(self, pods: Iterable[PodRef], /, *, since: float | None = None) -> dict[PodRef, Refusal]:
         """Return the pods that need not be tried now, with the refusal the server would answer.
 
-        Of the pods under one budget, as many are left to try as it allows disruptions, or one if its status is too old to be
-        believed.
+        Of the pods under one budget, as many are left to try as it allows disruptions. Of those under a closed one: all that
+        were never tried, if it cannot open by itself; else one, if a probe is due.
 
         Args:
             pods: The pods of one attempt.
             since: The time on the throttle's clock from which on a status is believed. By default `probe_every` seconds ago.
         """
         known: dict[PodRef, Refusal] = {}
-        room: dict[Place, int] = {}
+        groups: dict[Place, tuple[_Budget, list[PodRef]]] = {}
         with self._lock:
             if since is None:
                 since = self._throttle.now() - self._probe_every + _EARLY
@@ -240,21 +263,30 @@ class BudgetIndex:
                     case "blocked", [_, _, *_] as budgets:
                         known[pod] = _several(budgets)
                     case _, [budget] if budget.headroom is not None and not budget.spares(pod):
-                        place = (budget.namespace, budget.name)
-                        # Too old to be believed: one pod is tried, and its answer counts for the others.
-                        left = room.setdefault(place, budget.headroom or (0 if budget.confirmed_at >= since else 1))
-                        if left:
-                            room[place] -= 1
-                        else:
-                            known[pod] = _full(budget)
+                        groups.setdefault((budget.namespace, budget.name), (budget, []))[1].append(pod)
+            for budget, group in groups.values():
+                tried = set(group[: budget.headroom] or self._probes(budget, group, since))
+                known |= {pod: _full(budget) for pod in group if pod not in tried}
         return known
 
+    def release_finished(self, key: Hashable, pods: Iterable[PodRef], /) -> None:
+        """Release the key if a pod that it waits for has finished since. No budget protects such a pod."""
+        finished = [pod for pod in pods if pod.phase in FINISHED]
+        with self._lock:
+            waited_for = {pod for place in self._places.get(key, ()) for pod in self._waiters[place][key].pods}
+            freed = [pod for pod in finished if self._refused_at.pop(pod.uid, None) is not None or pod in waited_for]
+        if freed:
+            self._throttle.release(key, min_gap=MIN_GAP)
+
     def recheck_in(self, pods: Iterable[PodRef], /) -> float | None:
-        """Return the seconds until the status that blocks one of these pods is no longer believed; None if there is none."""
+        """Return the seconds until a probe is due for a budget that blocks one of these pods; None if there is none."""
         with self._lock:
             selecting = [self._selecting(pod) for pod in pods]
-            oldest = min((budgets[0].confirmed_at for budgets in selecting if len(budgets) == 1), default=None)
-            return None if oldest is None else max(0.0, oldest + self._probe_every - self._throttle.now())
+            oldest = min((budgets[0].probed_at for budgets in selecting if len(budgets) == 1), default=None)
+            if oldest is None:
+                return None
+            left = oldest + self._probe_every - self._throttle.now()
+            return left if left > _EARLY else MIN_GAP  # it is another key's turn
 
     def learn_answer(self, pod: PodRef, refusal: Refusal | None, /, *, since: int) -> None:
         """Correct a budget's status by the server's answer to an eviction.
@@ -265,24 +297,50 @@ class BudgetIndex:
             since: `throttle.mark()` from before the attempt. A status that arrived later already counts the eviction.
         """
         with self._lock:
-            budgets = [] if _unprotected(pod) else self._selecting(pod)
-            if len(budgets) != 1 or budgets[0].mark > since or budgets[0].spares(pod):
+            now = self._throttle.now()
+            if refusal is not None and refusal.kind not in UNANSWERED and pod.phase not in FINISHED:
+                self._remember_refusal(pod, now)
+            budgets = [] if unprotected(pod) else self._selecting(pod)
+            if len(budgets) != 1 or budgets[0].spares(pod):
                 return
             budget = budgets[0]
-            if refusal is None:
-                # An eviction that the status did not allow proves it wrong: from now on it says nothing.
-                budget.headroom = budget.headroom - 1 if budget.headroom else None
-            elif refusal.kind is RefusalKind.BUDGET:
-                budget.headroom, budget.confirmed_at = 0, self._throttle.now()
+            if refusal is None or refusal.kind not in UNANSWERED:
+                budget.probed_at = now
+            if budget.mark <= since:
+                budget.learn(refusal)
+                if refusal is not None and refusal.kind is RefusalKind.BUDGET:
+                    budget.confirmed_at = now
 
     # ------------------------------------------------------------------ under the lock
+
+    def _probes(self, budget: _Budget, pods: list[PodRef], since: float) -> list[PodRef]:
+        """Return the pods to try although their budget is closed."""
+
+        def refused_at(pod: PodRef) -> float:
+            return self._refused_at.get(pod.uid, -math.inf)
+
+        if budget.needs_all and (untried := [pod for pod in pods if pod.uid not in self._refused_at]):
+            return untried
+        if budget.probed_at >= since:
+            return []
+        pod = min(pods, key=refused_at)
+        waiters = self._waiters.get((budget.namespace, budget.name), {}).values()
+        has_turn = all(refused_at(pod) <= refused_at(other) for waiter in waiters for other in waiter.pods)
+        overdue = self._throttle.now() > budget.probed_at + self._probe_every + _TURN_SECONDS
+        return [pod] if has_turn or overdue else []
+
+    def _remember_refusal(self, pod: PodRef, now: float) -> None:
+        self._refused_at.pop(pod.uid, None)
+        self._refused_at[pod.uid] = now
+        while self._refused_at[oldest := next(iter(self._refused_at))] < now - _REMEMBER_SECONDS:
+            del self._refused_at[oldest]
 
     def _selecting(self, pod: PodRef) -> list[_Budget]:
         """The budgets that select the pod, or may do so."""
         return [budget for budget in self._budgets.get(pod.namespace, {}).values() if budget.selects(pod) is not False]
 
     def _verdict(self, pod: PodRef, since: float) -> tuple[Verdict, list[_Budget]]:
-        if _unprotected(pod):
+        if unprotected(pod):
             return "allowed", []
         budgets = self._selecting(pod)
         if self._quarantined.get(pod.namespace) or any(budget.selects(pod) is None for budget in budgets):
@@ -343,98 +401,6 @@ class BudgetIndex:
             self._wake(key)
 
 
-@define
-class _Budget:
-    """A PodDisruptionBudget as it was last seen, corrected by the server's answers since.
-
-    Attributes:
-        matches: The test of a pod's labels; None if the selector cannot be understood.
-        headroom: Evictions it allows; None if its status is older than its spec, makes no sense, or was proven wrong.
-        spares_unready: It allows evictions of unready pods whatever the headroom.
-        confirmed_at: The time on the throttle's clock when it was seen, or when the server confirmed it.
-        mark: The throttle's mark when it was seen.
-        released: Keys that were released because of it since it was seen.
-    """
-
-    namespace: str
-    name: str
-    matches: Matches | None
-    headroom: int | None
-    spares_unready: bool
-    confirmed_at: float
-    mark: int
-    released: int = 0
-
-    @classmethod
-    def read(cls, budget: Any, *, api_version: str | None, now: float, mark: int) -> Self:
-        """Read a dict, a client's model or an informer's object.
-
-        Raises:
-            ValueError: It has no name or no namespace.
-        """
-        namespace, name, _ = identity(budget)
-        if not namespace or not name:
-            raise ValueError(f"a PodDisruptionBudget needs a namespace and a name, not {namespace!r} and {name!r}")
-        spec, status = read(budget, "spec"), read(budget, "status")
-        return cls(
-            namespace=namespace,
-            name=name,
-            matches=_matches(read(spec, "selector"), _api_version(budget, api_version)),
-            headroom=_headroom(budget, status),
-            spares_unready=spares_unready(budget),
-            confirmed_at=now,
-            mark=mark,
-        )
-
-    def selects(self, pod: PodRef) -> bool | None:
-        """Return whether it selects the pod; None if that cannot be told."""
-        return None if self.matches is None or pod.labels is None else self.matches(pod.labels)
-
-    def verdict(self, pod: PodRef) -> Verdict:
-        """Return the answer for a pod that no other budget selects."""
-        if self.headroom is None:
-            return "unknown"
-        return "allowed" if self.headroom or self.spares(pod) else "blocked"
-
-    def spares(self, pod: PodRef) -> bool:
-        """Return whether the pod can be evicted without using up headroom."""
-        return pod.ready is False and self.spares_unready
-
-
-def spares_unready(budget: Any) -> bool:
-    """Return whether a budget lets pods that are not ready go, whatever its headroom."""
-    status = read(budget, "status")
-    healthy, desired = _integer(read(status, "currentHealthy")), _integer(read(status, "desiredHealthy"))
-    enough = healthy is not None and desired is not None and healthy >= desired > 0
-    return enough or read(budget, "spec", "unhealthyPodEvictionPolicy") == "AlwaysAllow"
-
-
-def _unprotected(pod: PodRef) -> bool:
-    """The server asks no budget about this pod."""
-    return pod.terminating or pod.phase == "Pending" or pod.phase in FINISHED
-
-
-def _api_version(budget: Any, read_in: str | None) -> str | None:
-    stated = read(budget, "apiVersion")
-    if isinstance(stated, str) and stated:
-        return stated
-    # A dict without a version was written by hand, in the version of today. An informer's object may be an item of a LIST.
-    return read_in or (V1 if isinstance(budget, dict) else None)
-
-
-def _headroom(budget: Any, status: Any) -> int | None:
-    # A status that is older than the spec says nothing. A generation of zero is left out of the JSON.
-    observed = _integer(read(status, "observedGeneration")) or 0
-    if observed < (_integer(read(budget, "metadata", "generation")) or 0):
-        return None
-    allowed = _integer(read(status, "disruptionsAllowed"))
-    return allowed if allowed is not None and allowed >= 0 else None
-
-
-def _integer(value: Any) -> int | None:
-    return value if isinstance(value, int) and not isinstance(value, bool) else None
-
-
 def _place(budget: Any) -> Place:
     namespace, name, _ = identity(budget)
     if not name:  # a quarantine entry has only a key
@@ -451,56 +417,3 @@ def _full(budget: _Budget) -> Refusal:
 def _several(budgets: list[_Budget]) -> Refusal:
     names = ", ".join(sorted(budget.name for budget in budgets))
     return Refusal(RefusalKind.SEVERAL_BUDGETS, f"more than one disruption budget selects it: {names}; not asked")
-
-
-# ---------------------------------------------------------------- label selectors
-
-V1: Final = "policy/v1"
-
-Matches: TypeAlias = Callable[[Mapping[str, str]], bool]
-
-
-def _matches(selector: Any, api_version: str | None) -> Matches | None:
-    """Compile a budget's `spec.selector`; None if it cannot be understood."""
-    if selector is None:
-        return lambda _labels: False
-    try:
-        tests = [_equals(key, value) for key, value in _member(selector, "matchLabels", Mapping, {}).items()]
-        tests += [_expression(expression) for expression in _member(selector, "matchExpressions", list, [])]
-    except ValueError:  # the server lets such a budget select nothing, but a later version may understand it
-        return None
-    if not tests and api_version != V1:
-        return None if api_version is None else lambda _labels: False
-    # A drain matches each pod against every budget of its namespace, and most fail at the first test. The generator was a
-    # third of that work.
-    first, *rest = tests or [lambda _labels: True]
-    return lambda labels: first(labels) and all(test(labels) for test in rest)
-
-
-def _member(selector: Any, name: str, kind: Any, default: Any) -> Any:
-    value = read(selector, name)
-    if value is None:
-        return default
-    if not isinstance(value, kind):
-        raise ValueError(f"{name} of a selector is {type(value).__name__}")  # noqa: TRY004 - bad data, not a bad call
-    return value
-
-
-def _equals(key: Any, value: Any) -> Matches:
-    if not isinstance(key, str) or not isinstance(value, str):
-        raise ValueError(f"matchLabels maps texts, not {key!r} to {value!r}")  # noqa: TRY004 - as above
-    return lambda labels: labels.get(key) == value
-
-
-def _expression(expression: Any) -> Matches:
-    key, operator, values = (read(expression, name) for name in ("key", "operator", "values"))
-    if not isinstance(key, str):
-        raise ValueError(f"an expression of a selector has no key: {expression!r}")  # noqa: TRY004 - as above
-    match operator, values:
-        case "In" | "NotIn", [_, *_] if all(isinstance(value, str) for value in values):
-            listed = operator == "In"
-            return lambda labels: (labels.get(key) in values) is listed  # an absent label is not in the list
-        case "Exists" | "DoesNotExist", None | []:
-            present = operator == "Exists"
-            return lambda labels: (key in labels) is present
-    raise ValueError(f"an expression of a selector cannot be understood: {expression!r}")

@@ -180,6 +180,8 @@ async def evict_node(
             budgets.forget(node)
         done = tuple(EvictResult(pod, Outcome.TERMINATING) for pod in refs)
         return NodeResult(node, deadline.clamp(Requeue.DONE), done, None)
+    if budgets is not None:
+        budgets.release_finished(node, refs)
     permit = throttle.acquire(node)
     if not permit:
         if metrics is not None:

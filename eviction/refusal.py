@@ -57,6 +57,9 @@ class RefusalKind(enum.StrEnum):
 
 _OVER = frozenset({RefusalKind.GONE, RefusalKind.REPLACED})
 
+UNANSWERED: Final = frozenset({RefusalKind.TRANSIENT, RefusalKind.OVERLOADED})
+"""The request may have reached no webhook and no budget."""
+
 
 @frozen
 class Refusal:
