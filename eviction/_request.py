@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import quote
@@ -33,7 +34,13 @@ def client_of(api: Any) -> Any:
 
 
 async def post_eviction(
-    api: Any, pod: PodRef, limit: float, *, dry_run: bool, grace_period: int | None
+    api: Any,
+    pod: PodRef,
+    limit: float,
+    *,
+    dry_run: bool,
+    grace_period: int | None,
+    on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Refusal | None:
     """Return None if the server accepts the eviction within `limit` seconds. Only a bug is raised."""
     path = f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}/eviction"
@@ -48,14 +55,17 @@ async def post_eviction(
             "metadata": {"name": pod.name, "namespace": pod.namespace},
             "deleteOptions": options,
         }
-        reply = await exchange(api, "POST", path, timeout=limit, body=body, query={"dryRun": "All"} if dry_run else {})
+        query = {"dryRun": "All"} if dry_run else {}
+        reply = await exchange(
+            api, "POST", path, timeout=limit, body=body, query=query, on_unauthorized=on_unauthorized
+        )
         if reply.content is None:  # the status alone does not tell a pod that is gone from a wrong address
             raise ConnectionResetError("the connection broke in the middle of the answer")
         return read_response(reply.status, reply.headers, reply.content, fallback=f"HTTP {reply.status}")
 
     try:
         async with asyncio.timeout(limit):
-            version = await _version(api, limit)
+            version = await _version(api, limit, on_unauthorized)
             answer = await post(version)
             if version == V1 and _refuses_v1(answer):
                 answer = await post(V1BETA1)
@@ -80,11 +90,11 @@ def _refuses_v1(answer: Answer) -> bool:
     return answer.status == 400 and V1 in answer.message
 
 
-async def _version(api: Any, limit: float) -> str:
+async def _version(api: Any, limit: float, on_unauthorized: Callable[[], Awaitable[None]] | None) -> str:
     """Return `policy/v1`, or `policy/v1beta1` for servers before 1.22. Asks the server once per client."""
     try:
         if _versions.get(api) is None:  # raises for a client that cannot be a key, which is never asked
-            reply = await exchange(api, "GET", "/api/v1", timeout=limit)
+            reply = await exchange(api, "GET", "/api/v1", timeout=limit, on_unauthorized=on_unauthorized)
             resources = json.loads(reply.content or b"").get("resources", ()) if reply.status == 200 else ()
             old = any((one.get("name"), one.get("version")) == ("pods/eviction", "v1beta1") for one in resources)
             _versions[api] = V1BETA1 if old else V1

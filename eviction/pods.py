@@ -144,6 +144,11 @@ def stays(pod: PodLike) -> bool:
     """Return whether no drain evicts the pod: it is static, or a running one of a DaemonSet."""
     if "kubernetes.io/config.mirror" in (read(pod, "metadata", "annotations") or {}):
         return True
+    return is_daemon(pod)
+
+
+def is_daemon(pod: PodLike) -> bool:
+    """Return whether it is a pod of a DaemonSet that has not finished."""
     return _controller(pod) == "DaemonSet" and not _finished(pod)
 
 

@@ -1,109 +1,130 @@
-"""Nodes that share a budget take turns: the first gets all the headroom it needs, the second what is left, and so on.
+"""Decide which pods may be asked to go now. `decide` is the only place that does, and it is a pure function.
 
-So the first machine is free early, and no two nodes ask the server for the same headroom.
+Nodes that share a budget take turns: the first gets all the headroom it needs, the second what is left, and so on. So the first
+machine is free early, and no two nodes ask the server for the same headroom.
 """
 
 from __future__ import annotations
 
-import asyncio
 import math
-from collections.abc import Callable, Iterator
-from typing import Final
+from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 from attrs import define, field
 
-from eviction.budgets import Place
+from eviction._budget import Budget
+from eviction.drains.node_state import NodeState, PodState
 
-_LATE_SECONDS: Final = 2.0
-"""A node is passed over while its step or an answer is overdue by so long: its drain was given up, or a webhook hangs."""
+PATIENCE_SECONDS: Final = 5.0
+"""A node keeps its turn for so long while its requests fail or get no answer."""
+
+_RECHECK_SECONDS: Final = 1.0
+_EARLY: Final = 1e-3  # uvloop fires timers up to a millisecond early
 
 
-@define
-class Claim:
-    """The headroom that one node needs of one budget.
+class Claim(NamedTuple):
+    """The pods of one node that need a budget."""
 
-    Attributes:
-        pods: How many of its pods wait for nothing but the budget.
-        waiting: The node is to be woken when its turn comes.
-        answers_due: While its requests are under way, the time by which they should be answered.
-    """
-
-    pods: int = 0
-    waiting: bool = False
-    answers_due: float | None = None
+    node: NodeState
+    pods: Sequence[PodState]
 
 
 @define
 class BudgetQueue:
-    """The claims on each budget, oldest first.
+    """The nodes that wait for one budget.
 
-    Args:
-        headroom: Returns the evictions that a budget allows; None if that is not known.
-        step_due: Returns the time on the loop's clock at which a node's next step is due.
-        wake: Called with a node and the budget at which it has its turn.
+    Attributes:
+        claims: By the name of the node.
+        probe_at: When to ask although the budget is closed; None if it was not found closed since the last eviction.
+        uncounted: Evicted pods that its status does not show yet, by name, and until when that is expected.
     """
 
-    _headroom: Callable[[Place], int | None]
-    _step_due: Callable[[str], float]
-    _wake: Callable[[str, Place], None]
-    _claims: dict[Place, dict[str, Claim]] = field(factory=dict, init=False)
-    _timers: dict[Place, asyncio.TimerHandle] = field(factory=dict, init=False)
+    claims: dict[str, Claim] = field(factory=dict)
+    probe_at: float | None = None
+    uncounted: dict[str, float] = field(factory=dict)
 
-    def join(self, budget: Place, node: str) -> Claim:
-        """Return the claim of a node; a new one is the last in the queue."""
-        return self._claims.setdefault(budget, {}).setdefault(node, Claim())
+    @property
+    def first(self) -> NodeState:
+        """The node at its head."""
+        return min((claim.node for claim in self.claims.values()), key=lambda node: node.rank)
 
-    def leave(self, budget: Place, node: str) -> None:
-        """Take a node out of the queue."""
-        if self._claims.get(budget, {}).pop(node, None) is not None and not self._claims[budget]:
-            del self._claims[budget]
-        self.offer(budget)
 
-    def nodes(self, budget: Place) -> list[str]:
-        """Return the nodes in the queue."""
-        return list(self._claims.get(budget, ()))
+@define
+class Decision:
+    """The result of `decide`.
 
-    def share(self, budget: Place, node: str) -> float:
-        """Return how many pods a node may pass to `evict_node` now."""
-        for name, claim in reversed(self._claims[budget].items()):
-            if name == node:
-                break
-            if claim.answers_due is not None and not self._late(name, claim):
-                return 0  # a later node has passed this one, and is using the headroom
-        return next((share for name, _, share in self._shares(budget) if name == node), 0)
+    Attributes:
+        ask: The pods to ask now, by node.
+        due: For a node, when it may have another pod to ask if nothing else happens.
+        recheck_at: When a node that waits for its turn may get it, because one before it is late.
+    """
 
-    def changed(self, budget: Place) -> None:
-        """Hand out the headroom of a budget's new status."""
-        if self._headroom(budget):
-            for claim in self._claims.get(budget, {}).values():
-                claim.waiting = claim.waiting or claim.pods > 0
-            self.offer(budget)
+    ask: dict[str, list[PodState]] = field(factory=dict)
+    due: dict[str, float] = field(factory=dict)
+    recheck_at: float = math.inf
 
-    def offer(self, budget: Place) -> None:
-        """Wake the waiting nodes that have their turn."""
-        if timer := self._timers.pop(budget, None):
-            timer.cancel()
-        shares = list(self._shares(budget))
-        if shares and self._headroom(budget) != 0:  # in case they are late
-            self._timers[budget] = asyncio.get_running_loop().call_later(_LATE_SECONDS / 2, self.offer, budget)
-        for node, claim, _ in shares:
-            if claim.waiting and claim.answers_due is None:
-                claim.waiting = False
-                self._wake(node, budget)
 
-    def _late(self, node: str, claim: Claim) -> bool:
-        return (claim.answers_due or self._step_due(node)) + _LATE_SECONDS < asyncio.get_running_loop().time()
+def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unread: float = math.inf) -> Decision:
+    """Decide for the pods of one budget, or for pods that need none.
 
-    def _shares(self, budget: Place) -> Iterator[tuple[str, Claim, float]]:
-        headroom, ahead = self._headroom(budget), 0
-        for node, claim in self._claims.get(budget, {}).items():
-            if self._late(node, claim):
-                continue
-            if not ahead:
-                # The first node also has its turn at a closed budget: `evict_node` probes it once per interval, for all.
-                yield node, claim, 1 if headroom is None else headroom or math.inf
-            elif headroom is not None and headroom > ahead:
-                yield node, claim, headroom - ahead
+    Args:
+        queue: The pods, with their last answers.
+        budget: Its status, as corrected by those answers.
+        now: The time.
+        unread: The rank of the first node whose pods are not known yet. It may need all the headroom.
+    """
+    decision, probe_at = Decision(), queue.probe_at
+    present = (claim for claim in queue.claims.values() if claim.node.expected_by > now)  # not given up, not hanging
+    claims = sorted(present, key=lambda claim: claim.node.rank)
+    pods = [(claim.node.name, pod) for claim in claims for pod in claim.pods if pod.waits]
+    ready = [(node, pod) for node, pod in pods if not pod.in_flight and pod.retry_at <= now + _EARLY]
+    in_flight = sum(pod.in_flight for _, pod in pods)
+    later = [(node, pod.retry_at) for node, pod in pods if pod.retry_at > now + _EARLY]
+
+    if budget is None:
+        chosen = ready
+    elif room := budget.headroom or (budget.headroom is None and probe_at is None):  # an unknown one is tried
+        room -= in_flight + sum(until > now for until in queue.uncounted.values())
+        chosen = _in_turn([claim for claim in claims if claim.node.rank < unread], ready, room, now)
+        if len(chosen) < len(ready):
+            decision.recheck_at = now + _RECHECK_SECONDS
+    else:
+        # A request can be a signal, such as for KubeVirt to migrate a machine. Nothing else would open this budget.
+        chosen = [(node, pod) for node, pod in ready if budget.needs_all and pod.answered_at == -math.inf]
+        if ready and not chosen and not in_flight and probe_at is not None:
+            node, pod = min(ready, key=lambda entry: entry[1].answered_at)
+            if probe_at <= now + _EARLY:
+                chosen = [(node, pod)]
             else:
-                return
-            ahead += claim.pods
+                later.append((node, probe_at))
+
+    for node, pod in chosen:
+        decision.ask.setdefault(node, []).append(pod)
+    for node, time in later:
+        decision.due[node] = min(time, decision.due.get(node, math.inf))
+    return decision
+
+
+def _in_turn(
+    claims: Sequence[Claim], ready: list[tuple[str, PodState]], room: int, now: float
+) -> list[tuple[str, PodState]]:
+    """Hand out headroom node by node, keeping a share for each pod of an earlier node that will be asked again soon."""
+    chosen: list[tuple[str, PodState]] = []
+    pausing: list[PodState] = []
+    can_go = {pod for _, pod in ready}
+    for node, pods in claims:
+        if len(chosen) >= room:
+            break
+        for pod in pods:
+            if pod in can_go and len(chosen) + sum(_keeps_turn(one, pod, now) for one in pausing) < room:
+                chosen.append((node.name, pod))
+        pausing += [pod for pod in pods if pod.waits and not pod.in_flight and pod not in can_go]
+    return chosen
+
+
+def _keeps_turn(earlier: PodState, later: PodState, now: float) -> bool:
+    if earlier.needs_human:
+        return False
+    # If both fail, the trouble may be the server's. Once that is over, the earlier pod must be the first to find out.
+    both_fail = later.failing_since < math.inf and earlier.failed_at <= later.failed_at
+    return now < earlier.failing_since + PATIENCE_SECONDS or both_fail

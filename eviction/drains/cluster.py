@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from typing import Any, Final, TypedDict, TypeVar
+from typing import Any, Final, NamedTuple, TypedDict, TypeVar
 
 import msgspec
 from attrs import define, frozen
@@ -39,10 +39,22 @@ MAX_REFUSALS: Final = 3
 UNDONE: Final = "CordonUndone"
 """The reason of an `ApiError` about a cordon that the server accepts, but that does not hold."""
 
+_CRITICAL: Final = ("system-cluster-critical", "system-node-critical")
 _CORDON_TAINT: Final = "node.kubernetes.io/unschedulable"
 _NODE_NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
 
 _Annotations = TypedDict("_Annotations", {"kubernetes.io/config.mirror": str}, total=False)
+
+
+class Client(NamedTuple):
+    """The caller's ApiClient, and the function that renews its credentials."""
+
+    api: Any
+    on_unauthorized: Callable[[], Awaitable[None]] | None = None
+
+    def source(self, resource: Resource, field_selector: str) -> ApiListerWatcher:
+        """Return a source to list or watch."""
+        return ApiListerWatcher(self.api, resource, field_selector=field_selector, on_unauthorized=self.on_unauthorized)
 
 
 class _Fields(msgspec.Struct, rename="camel", frozen=True, gc=False):
@@ -90,12 +102,20 @@ class _Toleration(_Fields, frozen=True):
     effect: str = ""
 
 
+class _Claim(_Fields, frozen=True):
+    claim_name: str = ""
+
+
 class _Volume(_Fields, frozen=True):
+    name: str = ""
     empty_dir: _Fields | None = None
+    ephemeral: _Fields | None = None
+    persistent_volume_claim: _Claim | None = None
 
 
 class _PodSpec(_Fields, frozen=True):
     node_name: str = ""
+    priority_class_name: str = ""
     tolerations: tuple[_Toleration, ...] | None = None
     volumes: tuple[_Volume, ...] | None = None
 
@@ -124,6 +144,19 @@ class Pod(_Fields, frozen=True):
     def controller_uid(self) -> str:
         """The uid of the object that creates the pod again; empty if there is none."""
         return next((owner.uid for owner in self.metadata.owner_references or () if owner.controller), "")
+
+    @property
+    def critical(self) -> bool:
+        """True if it has one of the two priority classes of the system."""
+        return self.spec.priority_class_name in _CRITICAL
+
+    @property
+    def claims(self) -> list[tuple[str, str]]:
+        """Namespace and name of its PersistentVolumeClaims."""
+        meta, volumes = self.metadata, self.spec.volumes or ()
+        names = [one.persistent_volume_claim.claim_name for one in volumes if one.persistent_volume_claim]
+        names += [f"{meta.name}-{one.name}" for one in volumes if one.ephemeral is not None]
+        return [(meta.namespace, name) for name in names]
 
     @property
     def tolerates_cordon(self) -> bool:
@@ -157,12 +190,16 @@ class _NodeSpec(_Fields, frozen=True):
     taints: tuple[_Taint, ...] | None = None
 
 
+class _NodeStatus(_Status, frozen=True):
+    volumes_attached: tuple[_Volume, ...] | None = None
+
+
 class Node(_Fields, frozen=True):
     """A node."""
 
     metadata: _NodeMetadata
     spec: _NodeSpec = _NodeSpec()
-    status: _Status = _Status()
+    status: _NodeStatus = _NodeStatus()
 
     @property
     def unreachable(self) -> bool:
@@ -197,15 +234,15 @@ def require_node_name(name: object) -> str:
     return name
 
 
-async def read_node(api: Any, name: str) -> tuple[Node, float]:
+async def read_node(client: Client, name: str) -> tuple[Node, float]:
     """Return a node, and the time on the server's clock."""
-    return await _node_request(api, "GET", name)
+    return await _node_request(client, "GET", name)
 
 
-async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
+async def set_cordoned(client: Client, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
     """Cordon or uncordon a node, and return as `read_node` does."""
     node, server_time = await _node_request(
-        api,
+        client,
         "PATCH",
         name,
         body={"spec": {"unschedulable": cordoned or None}},
@@ -218,18 +255,28 @@ async def set_cordoned(api: Any, name: str, *, cordoned: bool, dry_run: bool = F
     return node, server_time
 
 
-async def _node_request(api: Any, method: str, name: str, **more: Any) -> tuple[Node, float]:
-    what = f"{method.lower()} node {require_node_name(name)}"
-    with errors_as_api_error(what, timeouts.ONE_OBJECT):
-        reply = await exchange(api, method, NODES.path(name=name), timeout=timeouts.ONE_OBJECT, **more)
+async def _node_request(client: Client, method: str, name: str, **more: Any) -> tuple[Node, float]:
+    return await _request(client, method, NODES, None, require_node_name(name), Node, **more)
+
+
+async def _request(
+    client: Client, method: str, resource: Resource, namespace: str | None, name: str, kind: type[T], **more: Any
+) -> tuple[T, float]:
+    what, path, limit = (
+        f"{method} {resource.kind}".lower() + f" {name}",
+        resource.path(namespace, name),
+        timeouts.ONE_OBJECT,
+    )
+    with errors_as_api_error(what, limit):
+        reply = await exchange(client.api, method, path, timeout=limit, on_unauthorized=client.on_unauthorized, **more)
     try:
-        node = msgspec.json.decode(reply.checked(what), type=Node)
+        found = msgspec.json.decode(reply.checked(what), type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise ApiError(f"{what}: unreadable answer: {error}", reason="UnreadableAnswer") from None
     try:
-        return node, parsedate_to_datetime(reply.headers.get("Date", "")).timestamp()
+        return found, parsedate_to_datetime(reply.headers.get("Date", "")).timestamp()
     except (ValueError, OverflowError):
-        return node, time.time()
+        return found, time.time()
 
 
 @frozen
@@ -241,9 +288,9 @@ class PodList:
     resource_version: str
 
 
-async def list_pods(api: Any, node: str) -> PodList:
+async def list_pods(client: Client, node: str) -> PodList:
     """Return the pods of a node, as they are now."""
-    pager = Pager(ApiListerWatcher(api, PODS, field_selector=f"spec.nodeName={node}"), str(PODS))
+    pager = Pager(client.source(PODS, f"spec.nodeName={node}"), str(PODS))
     pods, unreadable, token = [], {}, ""
 
     def add(item: Item[KubeObject] | Withheld) -> None:
@@ -261,6 +308,24 @@ async def list_pods(api: Any, node: str) -> PodList:
             unreadable["a pod"] = "it has no usable name"
         if not (token := page.continue_token):
             return PodList(pods, unreadable, page.resource_version)
+
+
+async def list_objects(client: Client, resource: Resource, field_selector: str = "") -> AsyncIterator[KubeObject]:
+    """Yield the readable objects of a resource, as they are now."""
+    pager, token = Pager(client.source(resource, field_selector), str(resource)), ""
+    while True:
+        items: list[Item[KubeObject] | Withheld] = []
+        page = await pager.fetch(ListOptions(continue_token=token), items.append)
+        for item in items:
+            if not isinstance(item, Withheld):
+                yield item.object
+        if not (token := page.continue_token):
+            return
+
+
+async def read_object(client: Client, resource: Resource, namespace: str | None, name: str) -> dict[str, Any]:
+    """Return one object."""
+    return (await _request(client, "GET", resource, namespace, name, dict[str, Any]))[0]
 
 
 def is_missing(node: str, error: ApiError) -> bool:

@@ -16,8 +16,8 @@ from attrs import define, evolve, field
 from eviction._seconds import at_least
 from eviction.deadline import Deadline
 from eviction.drains import cluster
-from eviction.drains.cluster import REQUESTS_AT_ONCE, run_all
-from eviction.drains.drainer import Drainer, node_names
+from eviction.drains.cluster import REQUESTS_AT_ONCE, Client, run_all
+from eviction.drains.drainer import Drainer, node_names, volume_seconds
 from eviction.drains.node_state import NodeState, PodState, Rules, require_flags
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, DrainResult, NodeProgress, timed_out
 from eviction.evict import CallsApi, evict
@@ -43,7 +43,7 @@ async def cordon(api_client: CallsApi, node: str, /) -> None:
     Raises:
         ApiError: The server refused or did not answer; 404 if there is no such node.
     """
-    await cluster.set_cordoned(find_api_client(api_client), node, cordoned=True)
+    await cluster.set_cordoned(Client(find_api_client(api_client)), node, cordoned=True)
 
 
 async def uncordon(api_client: CallsApi, node: str, /) -> None:
@@ -52,7 +52,7 @@ async def uncordon(api_client: CallsApi, node: str, /) -> None:
     Raises:
         ApiError: As `cordon`.
     """
-    await cluster.set_cordoned(find_api_client(api_client), node, cordoned=False)
+    await cluster.set_cordoned(Client(find_api_client(api_client)), node, cordoned=False)
 
 
 async def drain(
@@ -65,21 +65,31 @@ async def drain(
     delete_emptydir_data: bool = False,
     pod_selector: str = "",
     grace_period: int | None = None,
+    last: str = "",
+    ignore_daemonsets: bool = True,
+    wait_for_volumes: bool = True,
+    volume_timeout: float | timedelta | None = 120.0,
     dry_run: bool = False,
     on_progress: Callable[[NodeProgress], object] | None = None,
     throttle: EvictionThrottle | None = None,
     metrics: EvictionMetrics | None = None,
 ) -> DrainResult:
-    """Cordon nodes, evict their pods, and return once those are gone. Pods of DaemonSets and static pods stay.
+    """Cordon nodes, evict their pods, and return once those are gone and their volumes detached.
+
+    Pods of DaemonSets and static pods stay.
 
     Args:
         api_client: An ApiClient, such as that of `informer.connect()`.
-        nodes: One name or several. All are cordoned first, then drained side by side.
+        nodes: One name or several. All are cordoned first, then drained side by side. At a budget they take turns in this order.
         timeout: Seconds for the whole call. None or 0 for no limit, as in kubectl.
         force: Also evict pods without a controller. Nothing creates them again.
         delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
         pod_selector: Evict only pods with these labels, as in `kubectl -l`.
         grace_period: Seconds for each pod to end, by default its own. 0 counts as 1, since it would delete by force.
+        last: See `Drainer`.
+        ignore_daemonsets: See `Drainer`.
+        wait_for_volumes: See `Drainer`.
+        volume_timeout: See `Drainer`. If `timeout` ends this wait, the node is drained as well.
         dry_run: Change nothing, and return what would be evicted and what is in the way. Raises no `DrainError`.
         on_progress: Called, or awaited, when a node's state changes; what it raises ends the drain. By default the state is
             logged at INFO, and again every minute.
@@ -89,7 +99,7 @@ async def drain(
     Raises:
         DrainError: Time is up, or a node needs a person. The other nodes are drained first.
         TypeError: An argument is of the wrong kind. Nothing was sent.
-        ValueError: A node's name, the timeout, the selector or the grace period is not valid. Nothing was sent.
+        ValueError: A node's name, a timeout, a selector or the grace period is not valid. Nothing was sent.
     """
     api, names = find_api_client(api_client), node_names(nodes)
     options: dict[str, Any] = {
@@ -97,14 +107,18 @@ async def drain(
         "delete_emptydir_data": delete_emptydir_data,
         "pod_selector": pod_selector,
         "grace_period": grace_period,
+        "last": last,
+        "ignore_daemonsets": ignore_daemonsets,
     }
     rules = Rules.of(**options)
-    require_flags(dry_run=dry_run)
+    require_flags(dry_run=dry_run, wait_for_volumes=wait_for_volumes)
+    volume_seconds(volume_timeout)
+    options |= {"wait_for_volumes": wait_for_volumes, "volume_timeout": volume_timeout}
     if not (on_progress is None or callable(on_progress)):
         raise TypeError(f"on_progress is a function that takes a NodeProgress, not {on_progress!r}")
     clock = asyncio.get_running_loop().time
     seconds = None if timeout is None else at_least(0.0, timeout, "timeout") or None
-    run = _Run(api, Deadline(seconds, clock(), clock), on_progress)
+    run = _Run(Client(api), Deadline(seconds, clock(), clock), on_progress)
     if dry_run:
         await run_all(run.dry_run(name, rules) for name in names)
     else:
@@ -125,7 +139,7 @@ async def drain(
 class _Run:
     """One call of `drain`."""
 
-    api: Any
+    client: Client
     deadline: Deadline
     on_progress: Callable[[NodeProgress], object] | None
     latest: dict[str, NodeProgress] = field(factory=dict)
@@ -171,9 +185,9 @@ class _Run:
         self.cordoned.add(name)
 
     async def _cordon_once(self, name: str) -> None:
-        node, _ = await cluster.read_node(self.api, name)
+        node, _ = await cluster.read_node(self.client, name)
         if not node.spec.unschedulable:
-            await cordon(self.api, name)
+            await cluster.set_cordoned(self.client, name, cordoned=True)
 
     async def _server_answers(self) -> bool:
         return bool(self.cordoned) and await self._attempt(self._cordon_once, min(self.cordoned)) is None
@@ -183,13 +197,13 @@ class _Run:
         state = NodeState(name, rules)
 
         async def read(name: str) -> None:
-            node, server_time = await cluster.read_node(self.api, name)
-            state.on_list(node, await cluster.list_pods(self.api, name), 0, server_ahead=server_time)
+            node, server_time = await cluster.read_node(self.client, name)
+            state.on_list(node, await cluster.list_pods(self.client, name), 0, server_ahead=server_time)
             if not node.spec.unschedulable:
-                await cluster.set_cordoned(self.api, name, cordoned=True, dry_run=True)
+                await cluster.set_cordoned(self.client, name, cordoned=True, dry_run=True)
 
         async def ask(pod: PodState) -> None:
-            pod.refusal = (await evict(self.api, pod.ref, dry_run=True, grace_period=rules.grace_period)).refusal
+            pod.refusal = (await evict(self.client.api, pod.ref, dry_run=True, grace_period=rules.grace_period)).refusal
             if pod.refusal is None:
                 allowed.add(pod.ref.key)
 

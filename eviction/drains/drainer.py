@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import itertools
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
+from datetime import timedelta
 from typing import Any, Final
 
 from attrs import define, evolve, field
 
+from eviction._seconds import at_least
 from eviction.deadline import Deadline
 from eviction.drains import cluster
-from eviction.drains.cluster import NODES, PODS, REQUESTS_AT_ONCE, Node, Pod, run_all
+from eviction.drains.budget_queue import PATIENCE_SECONDS
+from eviction.drains.cluster import NODES, PODS, REQUESTS_AT_ONCE, Client, Node, Pod, run_all
 from eviction.drains.evictor import Evictor
-from eviction.drains.node_state import NodeState, Rules
-from eviction.drains.progress import NodeProgress, timed_out
+from eviction.drains.node_state import NodeState, Rules, require_flags
+from eviction.drains.progress import NodeProgress, drained, timed_out
 from eviction.drains.reader import NodeReader
+from eviction.drains.volumes import Attachments, NodeVolumes
 from eviction.drains.watches import Watch, last_state
 from eviction.metrics import EvictionMetrics
-from eviction.requeue import Requeue, soonest
+from eviction.requeue import Requeue
 from eviction.throttle import EvictionThrottle
 from informer.core.changes import Change, Quarantined, Removed
 from informer.core.objects import KubeObject
@@ -31,9 +36,12 @@ _BUDGETS: Final = [
     Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")
 ]
 _FEW_NODES: Final = 10
+_EARLY: Final = 1e-3  # uvloop fires timers up to a millisecond early
 _STEP_SECONDS: Final = 30.0
 """The longest time between two steps of a node."""
 _FORGET_SECONDS: Final = 600.0
+_LATE_SECONDS: Final = 2.0
+"""A node whose step is overdue by so long loses its turns: its drain may have been given up."""
 
 
 @define(eq=False)
@@ -43,7 +51,8 @@ class _Drain:
     state: NodeState
     reader: NodeReader
     lock: asyncio.Lock = field(factory=asyncio.Lock)
-    step_due: float = math.inf
+    woken: bool = False  # since its last step began
+    warned: bool = False  # of the volumes that it leaves attached
     expiry: asyncio.TimerHandle | None = None
 
 
@@ -65,12 +74,16 @@ class Drainer:
         delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
         pod_selector: Evict only pods with these labels, as in `kubectl -l`.
         grace_period: Seconds for each pod to end, by default its own. 0 counts as 1, since it would delete by force.
+        last: Pods with these labels go when the others are gone, as those of the two system priority classes always do.
+        ignore_daemonsets: With False, a pod of a DaemonSet fails the drain, as in kubectl. It is never evicted.
+        wait_for_volumes: Once the pods are gone, wait until only the volumes of pods that stay are attached.
+        volume_timeout: Seconds for that; None or 0 for no limit. Then the node is done, and the report names the volumes.
         throttle: Paces refused evictions. By default that of `metrics`, or one with an interval of 30 s.
         metrics: Where to count.
 
     Raises:
         TypeError: `factory` is not a factory, or `wake` not a plain function.
-        ValueError: A node's name, the selector or the grace period is not valid.
+        ValueError: A node's name, a selector, the grace period or the timeout is not valid.
     """
 
     def __init__(
@@ -84,6 +97,10 @@ class Drainer:
         delete_emptydir_data: bool = False,
         pod_selector: str = "",
         grace_period: int | None = None,
+        last: str = "",
+        ignore_daemonsets: bool = True,
+        wait_for_volumes: bool = True,
+        volume_timeout: float | timedelta | None = 120.0,
         throttle: EvictionThrottle | None = None,
         metrics: EvictionMetrics | None = None,
     ) -> None:
@@ -96,20 +113,29 @@ class Drainer:
         for name, given, kind in (("throttle", throttle, EvictionThrottle), ("metrics", metrics, EvictionMetrics)):
             if given is not None and not isinstance(given, kind):
                 raise TypeError(f"{name} is an {kind.__name__}, not {type(given).__name__}")
-        self._api, self._on_wake = factory.api_client, wake
+        self._client, self._on_wake = Client(factory.api_client, factory.on_unauthorized), wake
         self._rules = Rules.of(
-            force=force, delete_emptydir_data=delete_emptydir_data, pod_selector=pod_selector, grace_period=grace_period
+            force=force,
+            delete_emptydir_data=delete_emptydir_data,
+            pod_selector=pod_selector,
+            grace_period=grace_period,
+            last=last,
+            ignore_daemonsets=ignore_daemonsets,
         )
+        require_flags(wait_for_volumes=wait_for_volumes)
+        self._attachments = Attachments(self._client) if wait_for_volumes else None
+        self._volume_limit = volume_seconds(volume_timeout)
         self._loop = asyncio.get_running_loop()
         self._now = self._loop.time
         throttle = throttle or (metrics.throttle if metrics else EvictionThrottle(clock=self._now))
         self._slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
-        self._evictor = Evictor(self._api, throttle, metrics, self._slots, wake=self._wake, step_due=self._step_due)
+        self._evictor = Evictor(self._client, throttle, metrics, self._slots, wake=self._wake)
+        self._ranks = itertools.count()
         self._drains: dict[str, _Drain] = {}
         self._only = None if nodes is None else set(node_names(nodes))
 
         # Each watch holds one of the client's connections.
-        pool = getattr(getattr(self._api, "configuration", None), "connection_pool_maxsize", None) or math.inf
+        pool = getattr(getattr(factory.api_client, "configuration", None), "connection_pool_maxsize", None) or math.inf
         few = sorted(self._only) if self._only and len(self._only) <= min(_FEW_NODES, pool / 4) else []
         by_node = [f"spec.nodeName={node}" for node in few] or ["spec.nodeName!="]
         polls = "a drain would not have to poll"
@@ -120,16 +146,20 @@ class Drainer:
         )
         self._budget_watch = Watch(factory, _BUDGETS, ["metadata.name!="], KubeObject.to_dict, self._on_budget, waits)
 
-    async def step(self, node: str, /, *, deadline: Deadline | None = None) -> NodeProgress:
+    async def step(
+        self, node: str, /, *, deadline: Deadline | None = None, volume_timeout: float | timedelta | None = None
+    ) -> NodeProgress:
         """Cordon the node, evict the pods that can go now, and report. Trouble with the cluster is reported, not raised.
 
         Args:
-            node: Its name.
+            node: Its name. Nodes take turns at a budget in the order of their first steps.
             deadline: After it, a step changes nothing: it reports `done` or `failed`, and asks for no requeue.
+            volume_timeout: For this node, in place of the Drainer's; 0 for no limit. The deadline then bounds only the wait for
+                pods, as `nodeDrainTimeout` does beside `nodeVolumeDetachTimeout` in Cluster API.
 
         Raises:
             TypeError: `node` is not a text, or `deadline` not a `Deadline`.
-            ValueError: No node can have this name, or it is not one of `nodes`.
+            ValueError: No node can have this name, it is not one of `nodes`, or the timeout is not valid.
         """
         cluster.require_node_name(node)
         if self._only is not None and node not in self._only:
@@ -138,58 +168,89 @@ class Drainer:
             )
         if not isinstance(deadline, Deadline | None):
             raise TypeError(f"deadline is a Deadline, such as Deadline.since(started_at, 600), not {deadline!r}")
+        volume_limit = None if volume_timeout is None else volume_seconds(volume_timeout)
         if node not in self._drains:
-            state = NodeState(node, self._rules)
-            self._drains[node] = _Drain(state, NodeReader(self._api, state))
+            state = NodeState(node, self._rules, next(self._ranks))
+            volumes = None if self._attachments is None else NodeVolumes(self._attachments, self._now())
+            self._drains[node] = _Drain(state, NodeReader(self._client, state, volumes))
         drain, delay = self._drains[node], 0.0
         async with drain.lock:
-            drain.step_due = math.inf
+            drain.woken = False
             self._forget_in(drain, None)
             try:
-                progress = await self._step(drain, deadline or Deadline())
+                progress = await self._step(drain, deadline or Deadline(), volume_limit)
                 delay = progress.requeue.delay or 0.0
             finally:
-                drain.step_due = min(drain.step_due, self._now() + delay)
+                drain.state.expected_by = self._now() + (0.0 if drain.woken else delay) + _LATE_SECONDS
                 if self._drains.get(node) is drain:
                     self._forget_in(drain, _FORGET_SECONDS)
                 elif node not in self._drains:  # forgotten during this step
-                    self._evictor.forget(node)
+                    self._evictor.forget(drain.state)
         return progress
 
     def forget(self, node: str, /) -> None:
         """Give up the drain of a node, which stays cordoned. Ten minutes without a step do the same."""
         if (drain := self._drains.pop(node, None)) is not None:
             self._forget_in(drain, None)
-            self._evictor.forget(node)
+            self._evictor.forget(drain.state)
 
-    async def _step(self, drain: _Drain, deadline: Deadline) -> NodeProgress:
+    async def _step(self, drain: _Drain, deadline: Deadline, volume_limit: float | None) -> NodeProgress:
         state, reader = drain.state, drain.reader
         if end := await self._read_if_due(reader, deadline):
             self.forget(state.name)
             return end
-        error, requeue = reader.failures.last, Requeue.DONE
-        if error or deadline.expired or any(pod.objection for pod in state.pending()):
-            self._evictor.give_way(state.name)
+        error, due = reader.failures.last, math.inf
+        if deadline.expired or any(pod.objection for pod in state.pending()):
+            self._evictor.forget(state)
+        elif error or (self._budget_watch.stumbled and len(self._drains) > 1):  # without budgets there are no turns
+            self._evictor.turns.expect(state)
         else:
-            requeue = await self._evictor.evict(state, deadline)
+            state.expected_by = self._now() + PATIENCE_SECONDS
+            due = await self._evictor.evict(state, deadline)
         now = self._now()
         progress = state.progress(now)
         if error:
             progress = evolve(progress, problem=str(error), failed=reader.failures.needs_human)
+        if progress.blocked:
+            reader.emptied_at = None
+        if reader.emptied_at is not None:
+            if volume_limit is None:
+                return self._detach(drain, progress, reader.emptied_at + self._volume_limit, deadline)
+            return self._detach(drain, progress, reader.emptied_at + volume_limit, Deadline())
         if deadline.expired:
-            self._evictor.forget(state.name)
+            self._evictor.forget(state)
             return timed_out(progress)
-        due = min(max(now + 1, self._budget_watch.retry_at), now + _STEP_SECONDS)
+        due = min(due, max(now + 1, self._budget_watch.retry_at), now + _STEP_SECONDS)
         if error or reader.stale or state.leaving(now) or not state.pending():  # refused pods are not worth a poll
-            due = min(due, reader.due(watched=self._watched(), nodes=len(self._drains)))
-        return evolve(progress, requeue=deadline.clamp(soonest(requeue, Requeue.after(due - now))))
+            due = min(due, self._read_due(reader))
+        return evolve(progress, requeue=deadline.clamp(Requeue.after(due - now)))
+
+    def _detach(self, drain: _Drain, progress: NodeProgress, ends_at: float, deadline: Deadline) -> NodeProgress:
+        """Report a node whose pods are gone."""
+        reader, now = drain.reader, self._now()
+        if reader.stale:
+            return evolve(progress, requeue=Requeue.NOW)
+        progress = evolve(progress, volumes=reader.attached, problem=progress.problem or reader.volume_problem)
+        if not (reader.detached or deadline.expired or ends_at <= now + _EARLY):
+            requeue = deadline.clamp(Requeue.after(min(ends_at, self._read_due(reader)) - now))
+            return evolve(progress, detaching=True, requeue=requeue)
+        warned, drain.warned, reader.stale = drain.warned, True, True
+        if reader.detached:  # else the next step would begin the wait anew
+            self.forget(drain.state.name)
+        return drained(progress, warn=not warned)
+
+    def _read_due(self, reader: NodeReader) -> float:
+        return reader.due(watched=self._watched(), nodes=len(self._drains))
 
     async def _read_if_due(self, reader: NodeReader, deadline: Deadline) -> NodeProgress | None:
         with suppress(TimeoutError):
             # After the deadline the node is still read: it may have been drained in time.
             async with asyncio.timeout(deadline.remaining() or None):
                 await run_all(watch.start() for watch in (self._pod_watch, self._node_watch, self._budget_watch))
-                if reader.due(watched=self._watched(), nodes=len(self._drains)) <= self._now() + 1e-6:
+                if self._read_due(reader) <= self._now() + _EARLY:
+                    reader.state.expected_by = self._now() + PATIENCE_SECONDS
+                    if reader.state.node is None:
+                        self._evictor.turns.expect(reader.state)
                     async with self._slots:
                         return await reader.read(watched=self._watched(), may_cordon=not deadline.expired)
         return None
@@ -204,12 +265,11 @@ class Drainer:
             drain.expiry.cancel()
         drain.expiry = None if seconds is None else self._loop.call_later(seconds, self.forget, drain.state.name)
 
-    def _step_due(self, node: str) -> float:
-        return self._drains[node].step_due if node in self._drains else -math.inf
-
     def _wake(self, node: str) -> None:
         if (drain := self._drains.get(node)) is not None:
-            drain.step_due = min(drain.step_due, self._now())
+            drain.woken = True
+            if not drain.lock.locked():
+                drain.state.expected_by = min(drain.state.expected_by, self._now() + _LATE_SECONDS)
             self._on_wake(node)
 
     def _on_pod(self, change: Change[Pod]) -> None:
@@ -229,12 +289,19 @@ class Drainer:
         removed = isinstance(change, Removed)  # deleted or uncordoned
         if removed and not drain.lock.locked():
             self._forget_in(drain, 5.0)  # a controller runs no step for a node that is gone
+        if drain.reader.volumes is not None:
+            drain.reader.volumes.on_node(node)
         if removed or node.unreachable != drain.state.unreachable:
             drain.reader.stale = True
             self._wake(drain.state.name)
 
     def _on_budget(self, change: Change[dict[str, Any]]) -> None:
-        self._evictor.on_budget(change, self._budget_watch.informers[0].resource.api_version)
+        self._evictor.turns.on_budget(change, self._budget_watch.informers[0].resource.api_version)
+
+
+def volume_seconds(timeout: float | timedelta | None) -> float:
+    """Check a `volume_timeout`, and return it in seconds."""
+    return math.inf if timeout is None else at_least(0.0, timeout, "volume_timeout") or math.inf
 
 
 def node_names(nodes: str | Iterable[str]) -> list[str]:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Collection, Mapping
 
-from attrs import evolve, field, frozen
+from attrs import asdict, evolve, field, frozen
 
 from eviction.evict import SHOWN_PODS
 from eviction.requeue import Requeue
 from informer.core.errors import InformerError
+
+_log = logging.getLogger("eviction.drain")
 
 TERMINATING = "terminating"
 NO_SUCH_NODE = "the node does not exist"
@@ -20,7 +23,7 @@ class NodeProgress:
 
     Attributes:
         node: Its name.
-        done: It is cordoned, and every pod that had to go is gone. Never true in a dry run.
+        done: It is cordoned, every pod that had to go is gone, and the wait for volumes is over. Never true in a dry run.
         failed: Waiting does not help: time is up, or a person has to act.
         problem: The trouble of the node as a whole, such as "time is up" or a failed request; empty if there is none.
         blocked: The pods in the way, terminating ones included, each with the reason.
@@ -29,6 +32,8 @@ class NodeProgress:
         unconfirmed: The pods of an unreachable node whose grace period is over. They may still be running.
         dry_run: Nothing was changed.
         requeue: When to call `Drainer.step` again, unless `wake` comes first. Not part of equality.
+        volumes: The volumes that are still attached once the pods are gone. If it is `done`, they are no longer waited for.
+        detaching: The pods are gone, and only volumes are waited for.
     """
 
     node: str
@@ -41,6 +46,15 @@ class NodeProgress:
     unconfirmed: tuple[str, ...] = ()
     dry_run: bool = False
     requeue: Requeue = field(default=Requeue.DONE, eq=False)
+    volumes: tuple[str, ...] = ()
+    detaching: bool = False
+
+    def __getstate__(self) -> Mapping[str, object]:
+        return asdict(self, recurse=False)
+
+    def __setstate__(self, state: Mapping[str, object]) -> None:
+        for name, value in {"volumes": (), "detaching": False, **state}.items():  # earlier releases had neither
+            object.__setattr__(self, name, value)
 
     @property
     def message(self) -> str:
@@ -51,27 +65,39 @@ class NodeProgress:
         return self._text(None)
 
     def _text(self, limit: int | None) -> str:
-        def pods(names: Collection[str], what: str) -> str:
+        def listed(names: Collection[str], what: str, noun: str = "pod") -> str:
             shown = sorted(names)[:limit]
             more = f", and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
-            return f"{len(names)} pod{'s' * (len(names) > 1)} {what}: {', '.join(shown)}{more}" if names else ""
+            return f"{len(names)} {noun}{'s' * (len(names) > 1)} {what}: {', '.join(shown)}{more}" if names else ""
 
         def blocked(*, leaving: bool) -> list[str]:
             return [f"{pod} ({why})" for pod, why in self.blocked.items() if why.startswith(TERMINATING) == leaving]
 
         parts = (
-            "drained" if self.done else self.problem,
-            pods(self.evicted if self.dry_run else (), "would be evicted"),
-            pods(blocked(leaving=False), "not evicted"),
-            pods(blocked(leaving=True), "not gone yet"),
-            pods(self.left, "left, which came after the cordon and would come back"),
-            pods(self.unconfirmed, "unconfirmed, since the node is unreachable"),
+            "drained" if self.done else "",
+            self.problem,
+            listed(self.evicted if self.dry_run else (), "would be evicted"),
+            listed(blocked(leaving=False), "not evicted"),
+            listed(blocked(leaving=True), "not gone yet"),
+            listed(self.left, "left, which came after the cordon and would come back"),
+            listed(self.unconfirmed, "unconfirmed, since the node is unreachable"),
+            listed(self.volumes, "still attached" if self.done else "not detached yet", "volume"),
         )
         return f"{self.node}: {'; '.join(filter(None, parts)) or 'no pod to evict'}"
 
 
+def drained(progress: NodeProgress, *, warn: bool = True) -> NodeProgress:
+    """Return the last report of a node whose pods are gone, and warn of what it leaves behind."""
+    progress = evolve(progress, done=True, failed=False, detaching=False, requeue=Requeue.DONE)
+    if warn and (progress.unconfirmed or progress.left or progress.volumes or progress.problem):
+        _log.warning("%s", progress.message)
+    return progress
+
+
 def timed_out(progress: NodeProgress) -> NodeProgress:
     """Return the report for a drain whose deadline found it in this state."""
+    if progress.detaching:
+        return drained(progress)
     problem = "; ".join(filter(None, ("time is up", progress.problem)))
     return evolve(progress, failed=True, problem=problem, requeue=Requeue.DONE)
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from typing import Any, Final
+from typing import Final
 
 from attrs import define, evolve, field
 
 from eviction.drains import cluster
 from eviction.drains.node_state import NodeState
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
+from eviction.drains.volumes import NodeVolumes
 from eviction.requeue import Requeue
 from informer.core.errors import ApiError
 
@@ -27,14 +28,24 @@ class NodeReader:
 
     Attributes:
         state: Gets the node and its pods.
+        volumes: None if they are not waited for.
         stale: The next step has to read.
         failures: The reads that have failed since one succeeded.
+        emptied_at: Since when the reads have found no pod that has to go; None if the last one found some.
+        attached: The volumes that the node had then.
+        volume_problem: Why they are not known for sure; empty if they are.
+        detached: None of them is worth waiting for.
     """
 
-    _api: Any
+    _client: cluster.Client
     state: NodeState
+    volumes: NodeVolumes | None = None
     stale: bool = True
     failures: cluster.Failures = field(factory=cluster.Failures)
+    emptied_at: float | None = None
+    attached: tuple[str, ...] = ()
+    volume_problem: str = ""
+    detached: bool = False
     _read_at: float = -math.inf
     _watched: bool = False  # the informers were live when the last read began
     _cordoned_at: list[float] = field(factory=list)
@@ -45,10 +56,11 @@ class NodeReader:
         if self.failures.last:
             return self._read_at + self.failures.retry_in
         leaving = state.leaving(now)
-        if self.stale or not (leaving or state.pending() or state.unreadable):
+        empty = not (leaving or state.pending() or state.unreadable)
+        if self.stale or (empty and (self.emptied_at is None or self.detached)):
             return now
-        since = min((pod.leaving_since or now for pod in leaving), default=now)
-        if not (self._watched and watched):
+        since = min((pod.leaving_since or now for pod in leaving), default=self.emptied_at or now)
+        if empty or not (self._watched and watched):
             # Poll: about ten nodes a second at most, and less often the longer a pod takes.
             due = self._read_at + min(max(1, nodes / 10, (self._read_at - since) / 10), _SLOW_POLL_SECONDS)
         elif leaving:
@@ -59,41 +71,66 @@ class NodeReader:
         return min(due, max(pod.grace_ends for pod in leaving)) if leaving and state.unreachable else due
 
     async def read(self, *, watched: bool, may_cordon: bool) -> NodeProgress | None:
-        """Cordon the node if need be, then list its pods. Returns the last report if that ends the drain."""
-        self.stale, self._watched = False, watched
+        """Cordon the node if need be, then list its pods. Returns the last report if the node is gone."""
+        was_stale = self.stale
+        self.stale, self.detached, self._watched = False, False, watched
         try:
-            return await self._read(may_cordon=may_cordon)
+            end = await self._read(may_cordon=may_cordon)
         except ApiError as error:
             if cluster.is_missing(self.state.name, error):
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
             return None
         except asyncio.CancelledError:
-            self.stale = True
+            self.stale |= was_stale or self.emptied_at is None
             raise
         finally:
             self._read_at = _now()
+        if end is None and self.emptied_at is not None and self.state.node is not None:
+            await self._read_volumes(self.state.node)
+        return end
 
     async def _read(self, *, may_cordon: bool) -> NodeProgress | None:
         state = self.state
-        node, server_time = await cluster.read_node(self._api, state.name)
+        node, server_time = await cluster.read_node(self._client, state.name)
         if state.node is not None and state.node.metadata.uid != node.metadata.uid:
             problem = "the node was replaced by a new one of the same name"
             return evolve(state.progress(_now()), failed=True, problem=problem, requeue=Requeue.after(1))
+        if not node.spec.unschedulable:
+            self.emptied_at = None
         if may_cordon and not node.spec.unschedulable:
             node, server_time = await self._cordon()
         server_ahead = server_time - _now()
         with state.listing():
-            state.on_list(node, await cluster.list_pods(self._api, state.name), _now(), server_ahead=server_ahead)
+            state.on_list(node, await cluster.list_pods(self._client, state.name), _now(), server_ahead=server_ahead)
             progress = state.progress(_now())
         self.failures = cluster.Failures()
         self.stale |= not node.spec.unschedulable
-        if progress.blocked or state.pending() or self.stale:
-            return None
-        progress = evolve(progress, done=True)
-        if progress.unconfirmed or progress.left:
-            _log.warning("%s", progress.message)
-        return progress
+        if self.volumes is not None:
+            self.volumes.on_node(node)
+        if progress.blocked or state.pending() or not node.spec.unschedulable:
+            self.emptied_at = None
+        elif self.emptied_at is None:
+            self.emptied_at = _now()
+        return None
+
+    async def _read_volumes(self, node: cluster.Node) -> None:
+        if self.volumes is None:
+            self.detached = True
+            return
+        # What to report if the rest fails, or the deadline cuts it short.
+        self.attached = self.attached or tuple(sorted(one.name for one in node.status.volumes_attached or ()))
+        self.volume_problem = "volumes not checked: no answer"
+        try:
+            found = await self.volumes.attached(node, self.state.staying_claims)
+        except ApiError as error:
+            self.volume_problem, self.detached = f"volumes not checked: {error}", node.unreachable
+            return
+        finally:
+            self._read_at = _now()
+        self.attached, self.detached = found.names, node.unreachable or len(found.names) <= found.may_stay
+        unsure = found.names and found.refusal
+        self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.refusal}" if unsure else ""
 
     async def _cordon(self) -> tuple[cluster.Node, float]:
         self._cordoned_at = [time for time in self._cordoned_at if time > _now() - 60]
@@ -102,7 +139,7 @@ class NodeReader:
         if self.state.node is not None:
             _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
             self.state.node = None  # the pods that have come meanwhile came before this cordon
-        answer = await cluster.set_cordoned(self._api, self.state.name, cordoned=True)
+        answer = await cluster.set_cordoned(self._client, self.state.name, cordoned=True)
         self._cordoned_at.append(_now())
         return answer
 

@@ -10,8 +10,7 @@ from typing import Any, Final, TypeVar
 
 from attrs import define, field
 
-from eviction.drains.cluster import Failures
-from informer.client.lister_watcher import ApiListerWatcher
+from eviction.drains.cluster import Client, Failures
 from informer.core.changes import Added, Change, Removed, Updated
 from informer.core.errors import ApiError, SyncError
 from informer.core.objects import KubeObject
@@ -52,6 +51,7 @@ class Watch:
     informers: list[SharedInformer[Any]] = field(factory=list, init=False)
     retry_at: float = field(default=float("-inf"), init=False)
     _failures: Failures = field(factory=Failures, init=False)
+    _passing: bool = field(default=False, init=False)
     _warned: bool = field(default=False, init=False)
     _lock: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
@@ -59,6 +59,11 @@ class Watch:
     def live(self) -> bool:
         """True while changes arrive."""
         return bool(self.informers) and all(informer.health.state == "live" for informer in self.informers)
+
+    @property
+    def stumbled(self) -> bool:
+        """True after a first attempt that failed for another reason than a right, and is about to be repeated."""
+        return not self.informers and self._failures.count == 1 and self._passing
 
     async def start(self) -> None:
         """Make the informers if that is due, and give them a few seconds to sync."""
@@ -86,8 +91,9 @@ class Watch:
                         await handler.wait_for_sync()
 
     async def _allowed_version(self) -> Resource:
+        client = Client(self._factory.api_client, self._factory.on_unauthorized)
         for resource in self._versions:
-            source = ApiListerWatcher(self._factory.api_client, resource, field_selector=self._field_selectors[0])
+            source = client.source(resource, self._field_selectors[0])
             try:
                 page = await source.list(ListOptions(limit=1))
                 async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=1)):
@@ -103,6 +109,7 @@ class Watch:
             self._failures.add(ApiError("no answer"))
             return 60.0
         self._failures.add(error)
+        self._passing = not self._failures.refusals
         if self._failures.refusals and error.status != 401 and not self._warned:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)

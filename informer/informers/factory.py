@@ -371,6 +371,11 @@ class InformerFactory:
         return api
 
     @property
+    def on_unauthorized(self) -> Callable[[], Awaitable[None]] | None:
+        """The function that renews the client's credentials, if one was given."""
+        return self._on_unauthorized
+
+    @property
     def informers(self) -> Sequence[SharedInformer[Any]]:
         """Every informer asked for so far."""
         known = [*self._informers.values()]  # in one step, since probes ask in threads of their own

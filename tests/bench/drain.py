@@ -36,6 +36,7 @@ class Scene:
     pods: int
     max_unavailable: int | None = None
     closed_seconds: float = 0
+    migration_seconds: float = 0
 
     @property
     def limit(self) -> int | None:
@@ -48,6 +49,7 @@ SCENES = [
     Scene("six nodes, 12 pods, one such budget", 6, 12, 1),
     Scene("one node, 110 pods, no budget", 1, 110),
     Scene("10 pods, budget closed for 42 s: time after it opens", 1, 10, 0, 42),
+    Scene("3 virtual machines, which the request migrates in 3 s", 1, 3, migration_seconds=3),
 ]
 
 
@@ -73,10 +75,22 @@ async def play(
 ) -> dict[str, Any]:
     pool = Pool(cluster, await cluster.namespace())
     nodes = await pool.nodes(scene.nodes)
+    if scene.migration_seconds:
+        for number in range(scene.pods):
+            await pool.machine(f"machine-{number}", nodes[0])
+        async with pool.migrations(scene.migration_seconds):
+            return await _timed(pool, scene, nodes, drain)
     await pool.app("web", scene.pods, ready_after=READY_AFTER)
     await pool.nodes(1)  # for the replacements
     if scene.max_unavailable is not None:
         await pool.budget("web", scene.max_unavailable)
+    return await _timed(pool, scene, nodes, drain)
+
+
+async def _timed(
+    pool: Pool, scene: Scene, nodes: list[str], drain: Callable[[Cluster, list[str]], Awaitable[None]]
+) -> dict[str, Any]:
+    cluster = pool.cluster
     refused, began = await refusals(cluster), time.monotonic()
     draining = asyncio.ensure_future(drain(cluster, nodes))
     if scene.closed_seconds:

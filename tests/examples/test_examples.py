@@ -264,7 +264,10 @@ async def test_a_drain_that_its_deadline_ends() -> None:
 
         manager = Manager("drainer", leader_election=False, api=api, port=None, handle_signals=False, options=options)
         async with running(drainer.run(manager, registry)):
-            blocked = "1 pod not evicted: default/web-0 (disruption budget web allows no disruption)"
+            blocked = (
+                "1 pod not evicted: default/web-0 (disruption budget web allows no disruption even with all its pods ready: "
+                "add a replica or lower its minAvailable)"
+            )
             assert await condition_after(datetime.now(UTC).isoformat()) == f"Draining: n0: {blocked}"
             assert value("eviction_oldest_block_seconds") == pytest.approx(100)
             assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"

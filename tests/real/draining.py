@@ -3,19 +3,34 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import base64
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
 import aiohttp
+from aiohttp import web
 from attrs import define, field
+from kubernetes_asyncio.client import ApiException
 
 from eviction.drains.cluster import NODES, PODS
 from informer import Resource
+from informer.core.tasks import TaskGroup
 from informer.testing.eviction import BUDGETS
 from tests.real.clusters import Cluster, wait_until
 
 REPLICA_SETS = Resource("apps", "v1", "replicasets", kind="ReplicaSet")
+_CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
+_WEBHOOKS = Resource(
+    "admissionregistration.k8s.io",
+    "v1",
+    "mutatingwebhookconfigurations",
+    kind="MutatingWebhookConfiguration",
+    namespaced=False,
+)
 _POOL = "kube-informer.test/pool"
+_ATTACHED_BY_CONTROLLER = {"volumes.kubernetes.io/controller-managed-attach-detach": "true"}
 
 
 class Sent(NamedTuple):
@@ -57,7 +72,11 @@ class Pool:
         self._count += count
         taint = {"key": _POOL, "value": self.namespace, "effect": "NoSchedule"}
         for name in names:
-            meta = {"name": name, "labels": {_POOL: self.namespace, "kubernetes.io/hostname": name, **labels}}
+            meta = {
+                "name": name,
+                "annotations": _ATTACHED_BY_CONTROLLER,
+                "labels": {_POOL: self.namespace, "kubernetes.io/hostname": name, **labels},
+            }
             await self.cluster.own(NODES, {"metadata": meta, "spec": {"taints": [taint]}})
         await self.schedulable(names)
         return names
@@ -86,6 +105,84 @@ class Pool:
         await self.cluster.create(REPLICA_SETS, {"metadata": {"name": app, "namespace": self.namespace}, "spec": spec})
         await self.status(REPLICA_SETS, app, readyReplicas=replicas)
 
+    async def machine(self, app: str, node: str) -> None:
+        """Create a pod as KubeVirt does for a virtual machine: with a budget of its own that wants it to stay."""
+        pod = self.template(app, nodeName=node)
+        owner = await self.cluster.create(_CONFIG_MAPS, {"metadata": {"name": app, "namespace": self.namespace}})
+        reference = {"apiVersion": "v1", "kind": "ConfigMap", "name": app, "uid": owner["metadata"]["uid"]}
+        meta = {"name": app, "namespace": self.namespace}
+        pod["metadata"] |= meta | {"ownerReferences": [reference | {"controller": True}]}
+        await self.cluster.create(PODS, pod)
+        await self.status(PODS, app, phase="Running")
+        spec = {"minAvailable": 1, "selector": {"matchLabels": {"app": app}}}
+        await self.cluster.create(BUDGETS, {"metadata": meta, "spec": spec})
+        await self.status(BUDGETS, app, observedGeneration=1, currentHealthy=1)
+
+    @asynccontextmanager
+    async def webhook(self, admit: Callable[[str], Awaitable[Mapping[str, Any] | None]]) -> AsyncIterator[None]:
+        """Have the API server call a function with the pod's name for each eviction here. It returns a part of the response."""
+
+        async def review(request: web.Request) -> web.Response:
+            body = await request.json()
+            asked = body.pop("request")
+            answer = {"allowed": False, "status": {"message": "ready"}} if asked["name"] == "probe" else None
+            if answer is None and not asked.get("dryRun"):
+                answer = await admit(asked["name"])
+            return web.json_response(body | {"response": {"uid": asked["uid"], "allowed": True, **(answer or {})}})
+
+        async def is_called() -> bool:
+            eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "probe"}}
+            try:
+                await self.cluster.request("POST", f"{PODS.path(self.namespace, 'probe')}/eviction", eviction)
+            except ApiException as error:
+                return "denied the request" in error.reason
+            return False
+
+        pki, app = self.cluster.kubeconfig.with_name("pki"), web.Application()
+        tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        tls.load_cert_chain(pki / "server.crt", pki / "server.key")
+        app.router.add_post("/", review)
+        runner = web.AppRunner(app, shutdown_timeout=1)
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls).start()
+            hook = {
+                "name": "evictions.kube-informer.test",
+                "admissionReviewVersions": ["v1"],
+                "sideEffects": "NoneOnDryRun",
+                "clientConfig": {
+                    "url": f"https://127.0.0.1:{runner.addresses[0][1]}/",
+                    "caBundle": base64.b64encode((pki / "ca.crt").read_bytes()).decode(),
+                },
+                "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": self.namespace}},
+                "rules": [
+                    {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods/eviction"]}
+                ],
+            }
+            await self.cluster.own(_WEBHOOKS, {"metadata": {"name": self.namespace}, "webhooks": [hook]})
+            await wait_until(is_called)
+            yield
+        finally:
+            await runner.cleanup()
+
+    @asynccontextmanager
+    async def migrations(self, seconds: float) -> AsyncIterator[list[str]]:
+        """Let a pod finish some seconds after its first eviction request. Yields the names of all that were asked."""
+        asked: list[str] = []
+
+        async def migrate(pod: str) -> None:
+            await asyncio.sleep(seconds)
+            status = {"phase": "Succeeded", "conditions": [{"type": "Ready", "status": "False"}]}
+            await self.cluster.patch(PODS, pod, {"status": status}, namespace=self.namespace, subresource="status")
+
+        async def admit(pod: str) -> None:
+            if pod not in asked:
+                tasks.create_task(migrate(pod))
+            asked.append(pod)
+
+        async with TaskGroup() as tasks, self.webhook(admit):
+            yield asked
+
     async def budget(self, app: str, max_unavailable: int) -> None:
         """Create a budget, and return once the controller has computed it."""
         spec = {"maxUnavailable": max_unavailable, "selector": {"matchLabels": {"app": app}}}
@@ -95,7 +192,7 @@ class Pool:
     async def allow(self, app: str, max_unavailable: int) -> None:
         await self.cluster.patch(BUDGETS, app, {"spec": {"maxUnavailable": max_unavailable}}, namespace=self.namespace)
 
-    async def status(self, resource: Resource, name: str, **wanted: int) -> None:
+    async def status(self, resource: Resource, name: str, **wanted: object) -> None:
         """Wait for these fields of an object's status."""
 
         async def reached() -> bool:

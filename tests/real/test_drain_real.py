@@ -33,10 +33,12 @@ async def pool(core: Cluster) -> Pool:
 
 
 async def account(cluster: Cluster, *, without: str = "") -> Any:
-    """A client with the rights that the page names, except on one resource."""
+    """A client with the rights that the page names, except the rows of some resources."""
     rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["Rights"]]
     rules = [
-        {"apiGroups": row[0] or [""], "resources": row[1], "verbs": row[2]} for row in rows if without not in row[1]
+        {"apiGroups": row[0] or [""], "resources": row[1], "verbs": row[2]}
+        for row in rows
+        if not {*without.split()} & {*row[1]}
     ]
     return await cluster.api_client(kubeconfig=await cluster.account(*rules))
 

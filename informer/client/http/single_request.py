@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import logging
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
 from attrs import frozen
 
 from informer.client.http import api_client, credentials, disconnects, transport
+
+_log = logging.getLogger("informer.api")
 
 
 @frozen(repr=False)  # the body may be a Secret
@@ -73,6 +76,7 @@ async def exchange(
     content_type: str = "application/json",
     query: Mapping[str, str] | None = None,
     sensitive: bool = False,
+    on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Reply:
     """As `request`, for a caller that reads refusals itself: any status is returned, and the client's errors pass unchanged."""
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
@@ -88,6 +92,14 @@ async def exchange(
     reply = await send()
     if reply.status != 401:
         return reply
+    if on_unauthorized is not None:
+        try:
+            async with asyncio.timeout(credentials.REFRESH_SECONDS):
+                await on_unauthorized()
+        except Exception:  # noqa: BLE001 - the caller's function
+            _log.exception("%s %s: on_unauthorized failed", method, path)
+            return reply
+        return await send()  # it may have renewed a certificate, which no token shows
     with suppress(credentials.NoFreshTokenError):
         await credentials.refresh(api, token)
     # Once only: some plugins make another token each time, whatever the server says of them.

@@ -1,8 +1,9 @@
-"""Drains of generated workloads and budgets, with restarts of the program and outages of the server."""
+"""Drains of generated workloads, budgets, webhooks and volumes, with restarts of the program and outages of the server."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from contextlib import suppress
 from functools import partial
@@ -26,6 +27,15 @@ KINDS: dict[str, dict[str, Any]] = {
     "static": {"owner": "Node"},
     "bare": {"owner": ""},
     "stuck": {"stops_after": None},
+    "taken over": {"webhook": "takes over"},
+    "taken over and denied": {"webhook": "takes over and denies"},
+    "swallowed": {"webhook": "swallows"},
+    "machine": {"webhook": "migrates"},
+    "denied machine": {"webhook": "migrates and denies"},
+    "relabelled": {"stops_after": 20},
+    "volume": {"detaches_after": 5},
+    "daemon with volume": {"owner": "DaemonSet", "detaches_after": 5},
+    "critical": {"priorityClassName": "system-node-critical", "detaches_after": 1},
 }
 OUTAGES = {
     "errors": (match(), faults.status_answer(500, "InternalError", "etcd is away")),
@@ -54,7 +64,7 @@ SCENES = st.builds(
     Scene,
     pods=st.lists(
         st.tuples(
-            st.sampled_from([*DRAINED, "n3"]), st.sampled_from("abcx"), st.sampled_from(["plain"] * 4 + [*KINDS])
+            st.sampled_from([*DRAINED, "n3"]), st.sampled_from("abcx"), st.sampled_from(["plain"] * 3 + [*KINDS])
         ),
         min_size=4,
         max_size=10,
@@ -73,14 +83,26 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
     server.nodes(4)
     server.report("n2", "Unknown" if scene.unreachable else "True")
     must_go, may_go, hopeless = set(), set(), set()
+    kinds: dict[str, str] = {}
+    homes: dict[str, str] = {}
+
+    def relabel(name: str) -> None:
+        """Take a pod out of the selection once it has been evicted."""
+        if any(name == evicted for _, _, evicted in server.evicted):
+            server.edit(name, labels={"app": "x"})
+
     for node, app, kind in scene.pods:
         name = server.pod(node, app, **KINDS[kind])
-        if node in DRAINED and app != "x" and kind not in ("daemon", "static"):
+        kinds[name], homes[name] = kind, node
+        if kind == "relabelled":
+            server.later(scene.late_pod_at + 0.2, relabel, name)
+        if node in DRAINED and app != "x" and not kind.startswith(("daemon", "static")):
             must_go.add(name)
             if scene.force or kind != "bare":
                 may_go.add(name)
             never_stops = kind == "stuck" and not (scene.unreachable and node == "n2")
-            if name not in may_go or never_stops or scene.budgets.get(app, (1, 0))[0] == 0:
+            closed = scene.budgets.get(app, (1, 0))[0] == 0 and not kind.startswith(("taken over", "machine", "denied"))
+            if name not in may_go or never_stops or closed:
                 hopeless.add(node)
 
     def add_late_pod() -> None:
@@ -95,7 +117,14 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
         if progress.done:
             dead = scene.unreachable and progress.node == "n2"
             over = {name for at, _, name in server.evicted if dead and at + GRACE <= server.elapsed + 0.001}
-            assert must_go.intersection(server.on(progress.node)) <= over, "done with a pod left that had to go"
+            assert must_go.intersection(server.on(progress.node)) <= over | disowned, (
+                "done with a pod left that had to go"
+            )
+            volumes = {name for name in must_go - over - disowned if server.attached.get(name) == progress.node}
+            assert not volumes or progress.volumes or progress.problem, "done with a volume that the report omits"
+            assert not volumes or dead or server.elapsed - began >= min(scene.timeout, 120) - 0.01, (
+                "no wait for a volume"
+            )
             assert server.cordoned(progress.node)
 
     server.later(scene.late_pod_at + 0.01, add_late_pod)
@@ -106,11 +135,15 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
         server.later(at, begin, outage, seconds)
 
     call = partial(
-        drain, api, DRAINED, timeout=scene.timeout, force=scene.force, pod_selector="app!=x", on_progress=check
+        drain, api, DRAINED, timeout=scene.timeout, force=scene.force, pod_selector="app,app!=x", on_progress=check
     )
+    disowned: set[str] = set()  # a new call cannot know the pods that a webhook has taken out of the selection
     for seconds in scene.restarts:
+        began = server.elapsed
         with suppress(TimeoutError, DrainError):
             await asyncio.wait_for(call(), seconds)
+        await asyncio.sleep(2)  # for requests under way
+        disowned |= {name for _, name in server.asked if kinds.get(name, "").startswith(("taken over", "relabelled"))}
     began = server.elapsed
     try:
         result = await call()
@@ -119,7 +152,14 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
     event(f"done: {result.done}")
     assert server.elapsed - began <= scene.timeout + 0.001, "no end by the deadline"
     assert {name for _, _, name in server.evicted} <= may_go, "evicted a pod that had to stay"
+    assert {name for _, name in server.asked} <= may_go, "asked a pod that had to stay"
     assert not any(one.method == "DELETE" for one in server.requests)
+    for at, name in server.asked:
+        if kinds.get(name) == "critical" and not scene.restarts and (node := homes[name]) != "n2":
+            others = {one for one in may_go if homes.get(one) == node and kinds[one] not in ("critical", "tolerating")}
+            assert all(server.removed.get(one, math.inf) <= at for one in others), (
+                "a critical pod went before its client"
+            )
     assert len(server.requests) < 600, "a busy loop"
     if scene.timeout == 600:
         assert {name for name, node in result.nodes.items() if not node.done} == hopeless, str(result)

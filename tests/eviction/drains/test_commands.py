@@ -23,6 +23,7 @@ from .simulation import EVICTION, GRACE, PODS, TOLERATES, Simulation
 
 BROKEN = faults.status_answer(500, "InternalError", "etcd is away")
 FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
+NEVER = "even with all its pods ready: add a replica or lower its minAvailable"
 NO_ROUTE = faults.Answer(404, "default backend")
 
 
@@ -183,7 +184,7 @@ async def test_time_is_up(server: Simulation, api: Any) -> None:
     error = await failure(api, nodes, timeout=45)
     assert server.elapsed == pytest.approx(45)
     assert str(error).startswith("1 of 2 nodes not drained\nn0: time is up; 7 pods not evicted")
-    assert all(f"{pod} (disruption budget db allows no disruption)" in str(error) for pod in blocked)
+    assert all(f"{pod} (disruption budget db allows no disruption {NEVER})" in str(error) for pod in blocked)
     assert f"{stuck} (terminating)" in str(error)
     assert "and 2 more" in error.result.nodes["n0"].message
     assert (error.result.nodes["n1"].done, server.cordoned("n0")) == (True, True)
@@ -304,7 +305,7 @@ OPENINGS: dict[str, Callable[[Simulation], object]] = {
 
 @pytest.mark.parametrize("opening", OPENINGS)
 async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> None:
-    """When a budget is closed beside a busy one, waiting should cost one request per interval, and end when it opens."""
+    """When a budget is closed beside a busy one, it should cost one request per pod, then one per interval, and end when it opens."""
     nodes = server.nodes(3)
     server.budget("db", 0)
     server.budget("web", 1)
@@ -314,7 +315,7 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
     server.later(250, OPENINGS[opening], server)
     began = asyncio.get_running_loop().time()
     await drain(api, nodes)
-    assert (server.elapsed, server.refused) == (pytest.approx(250.5), 8)
+    assert (server.elapsed, server.refused) == (pytest.approx(250.5), 6 + 8)
     assert sum(20 < one.time - began < 249 for one in server.requests) == 8
 
 
@@ -397,7 +398,7 @@ async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
     server.patch(BUDGETS, "web", {"status": {"currentHealthy": 99}})
     server.later(5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 100}})
     await drain(api, "n0")
-    assert (server.elapsed, server.refused) == (5.5, 0)
+    assert (server.elapsed, server.refused) == (5.5, 1)
 
 
 async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> None:
@@ -408,7 +409,7 @@ async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> 
     server.evictions.deny("migrating", when=lambda pod: pod["metadata"]["name"] == held)
     server.later(50, server.evictions.allow)
     await drain(api, nodes)
-    assert [time for time, _, _ in server.evicted] == [1, 3, 5, 7, 9, 60]
+    assert [time for time, _, _ in server.evicted] == [0, 2, 4, 6, 8, 60]
     assert server.refused == 2
 
 
@@ -502,7 +503,7 @@ async def test_progress(server: Simulation, api: Any, callback: bool, caplog: py
         heard.append(progress.message)
 
     await drain(api, "n0", on_progress=on_progress if callback else None)
-    blocked = ["n0: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption)"]
+    blocked = [f"n0: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption {NEVER})"]
     end = ["n0: 1 pod not gone yet: default/web-0 (terminating)", "n0: drained"]
     assert (heard, logged(caplog, logging.INFO)) == ((blocked + end, []) if callback else ([], blocked * 4 + end))
 

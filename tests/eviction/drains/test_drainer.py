@@ -58,7 +58,7 @@ async def test_steps_of_a_blocked_node(server: Simulation, drainer: Drainer, wok
     await asyncio.sleep(0.1)
     assert set(woken) == {"n0"}
     await asyncio.gather(*(drainer.step("n0") for _ in range(5)))
-    assert sum(one.subresource == "eviction" for one in server.requests) == 1
+    assert [one.status for one in server.requests if EVICTION(one)] == [429, 201]
 
 
 async def test_after_the_deadline(server: Simulation, drainer: Drainer) -> None:
@@ -95,9 +95,9 @@ async def test_what_is_remembered(server: Simulation, drainer: Drainer, throttle
         case "forgotten":
             drainer.forget("n0")
     await asyncio.sleep(601 if end == "abandoned" else 6)
-    evictor = drainer._evictor
+    evictor, turns = drainer._evictor, drainer._evictor.turns
     assert not throttle.snapshot()
-    assert drainer._drains == evictor._groups == evictor._queue._claims == evictor._budgets._places == {}
+    assert drainer._drains == evictor._keys == turns._groups == turns._unread == turns.queues == turns._timers == {}
 
 
 async def step_later(drainer: Drainer, node: str) -> NodeProgress:
@@ -111,12 +111,14 @@ async def test_a_node_that_gets_no_more_steps(server: Simulation, drainer: Drain
     for node in server.nodes(2):
         server.pod(node)
         await drainer.step(node)
+    refused = server.refused
+    await asyncio.sleep(1)
     server.budget("web", 1)
     await asyncio.sleep(3.1)
     assert "n1" in woken
     server.faults.add(EVICTION, faults.Delay(1))
     second, first = await asyncio.gather(drainer.step("n1"), step_later(drainer, "n0"))
-    assert (first.evicted, second.evicted, server.refused) == ((), ("default/web-1",), 0)
+    assert (first.evicted, second.evicted, server.refused) == ((), ("default/web-1",), refused)
 
 
 async def test_a_failed_node_goes_on(server: Simulation, drainer: Drainer, woken: list[str]) -> None:

@@ -1,0 +1,302 @@
+"""Drains beside webhooks, volumes and pods that others depend on, on the virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Hashable
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from eviction import BudgetIndex, Deadline, Drainer, EvictionThrottle, NodeProgress, drain, evict_node, pods_to_evict
+from eviction.drains.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from informer import InformerFactory, Resource
+from informer.testing import faults, match
+from informer.testing.eviction import BUDGETS
+
+from .simulation import DELETED_AFTER, EVICTION, MIGRATED_AFTER, NODES, PODS, Simulation
+from .test_commands import BROKEN, NEVER, failure, logged
+
+# ---------------------------------------------------------------- webhooks that act
+
+
+@pytest.mark.parametrize("selector", ["", "app=web"])
+@pytest.mark.parametrize("webhook", ["takes over", "takes over and denies"])
+async def test_a_webhook_takes_over(server: Simulation, api: Any, webhook: str, selector: str) -> None:
+    """When a webhook strips a pod of labels and owner and deletes it later, it should be asked once and waited for."""
+    server.pod(*server.nodes(1), webhook=webhook)
+    await drain(api, "n0", pod_selector=selector, timeout=100)
+    assert (server.elapsed, server.on("n0"), len(server.asked)) == (DELETED_AFTER + 0.5, [], 1)
+
+
+async def test_a_webhook_swallows_an_eviction(server: Simulation, api: Any) -> None:
+    """When an accepted eviction has no effect, it should be repeated after an interval, and leave its headroom to others."""
+    server.budget("web", 1)
+    first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
+    await drain(api, "n0", timeout=100)
+    assert server.asked == [(0, first), (2, second), (30, first)]
+
+
+async def test_a_person_orphans_a_blocked_pod(server: Simulation, api: Any) -> None:
+    """When a pod that its budget has refused loses labels and owner, it should need `force` like any such pod."""
+    server.budget("web", 0)
+    pod = server.pod(*server.nodes(1))
+    server.later(5, lambda: server.edit(pod, labels={}, ownerReferences=[]))
+    assert "without a controller" in str(await failure(api, "n0", pod_selector="app"))
+    assert server.evicted == []
+
+
+async def by_hand(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
+    """Drain with `evict_node` and a `BudgetIndex`. Only the index and the end of a wait start a pass."""
+    woken, throttle = asyncio.Event(), EvictionThrottle(clock=asyncio.get_running_loop().time)
+
+    def wake(_: Hashable) -> None:
+        woken.set()
+
+    index = BudgetIndex(throttle, wake=wake)
+    async with InformerFactory(api) as factory, asyncio.timeout(timeout):
+        pods = factory.informer(PODS)
+        await index.follow(factory.informer(BUDGETS)).wait_for_sync()
+        await pods.add_handler(on_change=wake).wait_for_sync()
+        while everywhere := pods.lister.list():
+            woken.clear()
+            delays = []
+            for node in nodes:
+                here = pods_to_evict(pod for pod in everywhere if pod["spec"]["nodeName"] == node)
+                delays.append((await evict_node(api, node, here, throttle=throttle, budgets=index)).requeue.delay)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(woken.wait(), min((one for one in delays if one is not None), default=None))
+
+
+async def whole(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
+    await asyncio.wait_for(drain(api, nodes), timeout)
+
+
+@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
+@pytest.mark.parametrize("apps", ["abc", "aaa"])
+async def test_the_request_is_a_signal(server: Simulation, api: Any, way: Any, webhook: str, apps: str) -> None:
+    """When a refused eviction starts a migration, each pod should be asked once at once, and again when it has finished."""
+    nodes = server.nodes(2)
+    for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
+        server.budget(app, 0)
+        server.pod(node, app, webhook=webhook)
+    await way(api, nodes, 100)
+    assert [at for at, _ in server.asked] == [0] * 3 + [MIGRATED_AFTER] * 3
+
+
+@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
+async def test_a_status_that_keeps_changing(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
+    """When a closed budget's status changes every 20 s, one pod should be asked in each interval, each in its turn."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 0}})
+    pods = [server.pod(node) for node in homes]
+    for number in range(1, 10):
+        server.later(20 * number, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 90 + number % 2}})
+    with pytest.raises(TimeoutError):
+        await way(api, nodes, 190)
+    assert [name for _, name in server.asked] == pods * 2
+    assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
+
+
+# ---------------------------------------------------------------- turns
+
+STUMBLES = {
+    "an eviction fails": (EVICTION, BROKEN, 1),
+    "all evictions fail for a while": (EVICTION, BROKEN, None),
+    "an overload": (EVICTION, faults.Answer(429, "later", headers={"Retry-After": "9"}), 1),
+    "its pods come late": (match("get", NODES, name="n1"), faults.Delay(2), None),
+    "the budgets cannot be listed": (match("list", BUDGETS), BROKEN, 1),
+}
+
+
+@pytest.mark.parametrize("stumble", STUMBLES)
+async def test_a_passing_error_costs_no_turn(server: Simulation, api: Any, stumble: str) -> None:
+    """When no replacement comes and the first node of the argument stumbles, it should still get all three budgets."""
+    nodes = server.nodes(2)
+    for app in "abc":
+        server.budget(app, 1, replaced_after=None)
+        for node in nodes:
+            server.pod(node, app)
+    which, fault, times = STUMBLES[stumble]
+    server.faults.add(which, fault, times=times)
+    server.later(12, server.faults.clear)
+    result = (await failure(api, ["n1", "n0"])).result
+    assert (result.nodes["n1"].done, len(server.on("n0"))) == (True, 3)
+
+
+@pytest.mark.parametrize("delay", [0, 1])
+async def test_what_a_pod_waits_for(server: Simulation, api: Any, delay: int) -> None:
+    """When pods wait for a person, for a replacement and for their turn, each should say which."""
+    nodes = server.nodes(2)
+    server.budget("db", 0)
+    server.budget("web", 1, replaced_after=None)
+    for node, app in (("n0", "db"), ("n0", "web"), ("n0", "web"), ("n1", "web")):
+        server.pod(node, app)
+    server.faults.add(match("get", NODES, name="n0"), faults.Delay(delay), times=2)  # n1 is then read first
+    result = (await failure(api, nodes, timeout=10)).result
+    assert {**result.nodes["n0"].blocked, **result.nodes["n1"].blocked} == {
+        "default/db-0": f"disruption budget db allows no disruption {NEVER}",
+        "default/web-2": "disruption budget web allows no disruption until another of its pods is ready",
+        "default/web-3": "waits for its turn at disruption budget web",
+    }
+
+
+# ---------------------------------------------------------------- pods that go last
+
+
+@pytest.mark.parametrize(
+    ("spec", "options"),
+    [
+        ({"priorityClassName": "system-node-critical"}, {}),
+        ({"priorityClassName": "system-cluster-critical"}, {"last": "app=other"}),
+        ({}, {"last": "app=storage"}),
+    ],
+)
+async def test_pods_that_go_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
+    """When a pod is critical or named as last, it should be asked only when the others are gone, and say so meanwhile."""
+    storage, client = server.pod(*server.nodes(1), "storage", **spec), server.pod("n0", stops_after=9)
+    heard: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=heard.append, **options)
+    assert server.asked == [(0, client), (9, storage)]
+    assert heard[0].blocked[f"default/{storage}"] == "goes last, when the other pods are gone"
+
+
+async def test_a_last_pod_beside_an_unreadable_one(server: Simulation, api: Any) -> None:
+    """When a pod that may be its client cannot be read, the last pod should stay, and the drain fail at once."""
+    server.pod(*server.nodes(1), "storage")
+    server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
+    assert "cannot be read" in str(await failure(api, "n0", last="app=storage"))
+    assert (server.elapsed, server.asked) == (0, [])
+
+
+async def test_daemon_sets_that_are_not_ignored(server: Simulation, api: Any) -> None:
+    """When DaemonSets are not to be ignored, their pod should fail the drain before any eviction, as in kubectl."""
+    server.pod(*server.nodes(1))
+    server.pod("n0", "agent", owner="DaemonSet", tolerations=[{"operator": "Exists"}])
+    assert "agent-1 (of a DaemonSet" in str(await failure(api, "n0", ignore_daemonsets=False))
+    assert server.asked == []
+
+
+# ---------------------------------------------------------------- volumes
+
+
+@pytest.fixture
+def stateful(server: Simulation) -> str:
+    """A node with a volume that takes 5 s to detach, and one of a pod that stays."""
+    server.pod(*server.nodes(1), "db", detaches_after=5)
+    server.pod("n0", "agent", owner="DaemonSet", detaches_after=5)
+    return "n0"
+
+
+@pytest.mark.parametrize("restart_at", [0, 2])
+async def test_a_volume(
+    server: Simulation, api: Any, stateful: str, restart_at: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an evicted pod's volume is being detached, it should be waited for, also by a new call; that of a DaemonSet not."""
+    with suppress(TimeoutError):
+        await asyncio.wait_for(drain(api, stateful), restart_at)
+    heard: list[NodeProgress] = []
+    result = await drain(api, stateful, on_progress=heard.append)
+    assert (str(result), list(server.attached), logged(caplog)) == ("n0: drained", ["agent-1"], [])
+    assert server.elapsed < 7
+    assert (heard[-2].detaching, heard[-2].message) == (True, "n0: 1 volume not detached yet: db-0")
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds"), [({}, 120.5), ({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": None}, 7)]
+)
+async def test_a_volume_that_stays(
+    server: Simulation, api: Any, options: Any, seconds: float, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When time is up for a volume, the drain should succeed, and the result and a warning name it."""
+    server.pod(*server.nodes(1), "db", detaches_after=900)
+    result = await drain(api, "n0", **options)
+    assert (result.done, result.nodes["n0"].volumes, server.elapsed) == (True, ("db-0",), pytest.approx(seconds))
+    assert logged(caplog) == ["n0: drained; 1 volume still attached: db-0"]
+
+
+@pytest.mark.parametrize("why", ["argument", "unreachable"])
+async def test_no_wait_for_volumes(server: Simulation, api: Any, stateful: str, why: str) -> None:
+    """When the caller says so, or no kubelet can unmount it, a volume should not be waited for."""
+    server.report(stateful, "Unknown" if why == "unreachable" else "True")
+    result = await drain(api, stateful, wait_for_volumes=why != "argument")
+    assert (server.elapsed, result.nodes[stateful].volumes) == (0.5, ("db-0",) if why == "unreachable" else ())
+
+
+@pytest.mark.parametrize("resource", [CLAIMS, VOLUMES])
+async def test_no_right_to_tell_volumes(
+    server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When the volumes of staying pods may not be read, it should wait until no more than those are left, and name them."""
+    server.forbid(resource)
+    result = await drain(api, stateful)
+    assert (result.nodes[stateful].volumes, list(server.attached)) == (("agent-1",), ["agent-1"])
+    assert server.elapsed < 7
+    (warning,) = logged(caplog)
+    assert f'cannot get resource "{resource.plural}"' in warning
+    assert warning.endswith("1 volume still attached: agent-1")
+
+
+async def test_no_right_to_list_attachments(
+    server: Simulation, api: Any, stateful: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When attachments may not be listed, it should go by the node's status, and warn once, and only if there were volumes."""
+    server.forbid(ATTACHMENTS)
+    server.create(NODES, {"metadata": {"name": "empty"}})
+    await drain(api, "empty")
+    assert logged(caplog) == []
+    assert str(await drain(api, stateful)) == "n0: drained"
+    assert len(server.get(NODES, stateful)["status"]["volumesAttached"]) == 1
+    assert ["right to list volumeattachments" in line for line in logged(caplog)] == [True]
+
+
+@pytest.mark.parametrize("fault", [BROKEN, faults.NoAnswer()], ids=["error", "silence"])
+async def test_attachments_that_cannot_be_listed(server: Simulation, api: Any, stateful: str, fault: Any) -> None:
+    """When the list of attachments fails, that should not count as detached, and the result say so when time is up."""
+    server.faults.add(match("list", ATTACHMENTS), fault, times=None)
+    assert "n0: drained; volumes not checked" in str(await drain(api, stateful, timeout=20))
+    assert server.elapsed == pytest.approx(20)
+
+
+async def test_volumes_of_many_nodes(server: Simulation, api: Any) -> None:
+    """When many nodes wait for volumes, the attachments of the cluster should be listed once."""
+    nodes = server.nodes(8)
+    for number, node in enumerate(nodes):
+        server.pod(node, stops_after=1 + number, detaches_after=2)
+    await drain(api, nodes)
+    assert (server.attached, sum("fieldSelector" not in one.query for one in server.lists(ATTACHMENTS))) == ({}, 1)
+
+
+async def test_a_volume_timeout_for_one_node(server: Simulation, api: Any) -> None:
+    """When a step has its own volume timeout, that should outlast the deadline, and the node stay done afterwards."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    loop = asyncio.get_running_loop()
+    async with InformerFactory(api) as factory:
+        drainer, deadline, done = Drainer(factory, wake=lambda _: None), Deadline(3, loop.time(), loop.time), []
+        for _ in range(15):
+            done.append((await drainer.step("n0", deadline=deadline, volume_timeout=10)).done)
+            await asyncio.sleep(1)
+    assert done == [False] * 11 + [True] * 4
+
+
+# ---------------------------------------------------------------- credentials
+
+
+@pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), match("list", PODS), EVICTION])
+async def test_on_unauthorized(server: Simulation, api: Any, which: Any) -> None:
+    """When any request of a `Drainer` meets expired credentials, the factory's `on_unauthorized` should renew them."""
+    server.pod(*server.nodes(1))
+    expired = server.faults.add(which, faults.status_answer(401, "Unauthorized", "expired"), times=None)
+
+    async def renew() -> None:
+        server.faults.remove(expired)
+
+    async with InformerFactory(api, on_unauthorized=renew) as factory:
+        drainer = Drainer(factory, wake=lambda _: None)
+        await drainer.step("n0")
+        await asyncio.sleep(1)
+        assert (await drainer.step("n0")).done
