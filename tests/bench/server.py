@@ -39,6 +39,12 @@ from tests.bench.objects import (
 )
 
 _RECORD, _CHUNK, _COMPRESSED_ABOVE = 4096, 2048, 128 * 1024
+_DISCOVERY = {
+    "/apis": {"groups": [{"name": "bench.example.com", "versions": [{"version": "v1"}]}]},
+    "/apis/bench.example.com/v1": {
+        "resources": [{"name": "faulty", "kind": "Workload", "namespaced": True, "verbs": ["list"]}]
+    },
+}
 _KUBECONFIG = """
 apiVersion: v1
 kind: Config
@@ -107,6 +113,12 @@ class _Handler(BaseHTTPRequestHandler):
             body = json.dumps(self.cluster.written).encode()
             self._start({"Content-Length": f"{len(body)}"})
             self._send([body])
+        elif url.path in _DISCOVERY:
+            body = json.dumps(_DISCOVERY[url.path]).encode()
+            self._start({"Content-Length": f"{len(body)}"})
+            self._send([body])
+        elif resource == "faulty":
+            self._list(WORKLOADS, query, bad=self.cluster.objects // 2)
         elif resource not in {"pods", "workloads", "secrets"}:
             self.send_error(404)
         elif query.get("watch", "") in {"1", "true", "True"}:
@@ -128,7 +140,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
 
-    def _list(self, form: Format, query: dict[str, str]) -> None:
+    def _list(self, form: Format, query: dict[str, str], bad: int = -1) -> None:
         self.cluster.due.clear()
         selected = self.cluster.select(query.get("shardSelector", ""))
         start, version = int(query.get("continue", "0")), self.cluster.version
@@ -143,7 +155,8 @@ class _Handler(BaseHTTPRequestHandler):
         def body() -> Iterator[bytes]:
             yield before
             for number in selected[start:end]:
-                yield (form.separator if number != selected[start] else b"") + form.item.fill(number, version)
+                item = form.item.fill(number, version)
+                yield (form.separator if number != selected[start] else b"") + (_spoil(item) if number == bad else item)
             yield after
 
         headers = {"Content-Type": form.content_type, "Transfer-Encoding": "chunked"}
@@ -181,6 +194,15 @@ class _Handler(BaseHTTPRequestHandler):
 
     def log_message(self, *_: object) -> None:
         """Say nothing of requests."""
+
+
+def _spoil(workload: bytes) -> bytes:
+    """The one bad object of the resource `faulty`, with the faults of the lines in `diagnosis.py`."""
+    spoilt = json.loads(workload)
+    spoilt["spec"]["nodeDrainTimeout"] = "1hr"
+    spoilt["spec"]["containers"][0]["ports"][0]["containerPort"] = "http"
+    spoilt["spec"]["containers"][0]["resources"]["limits"]["cpu"] = {"max": "1"}
+    return json.dumps(spoilt, separators=(",", ":")).encode()
 
 
 def _cut(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:

@@ -92,7 +92,7 @@ ROWS: Sequence[Row] = (
     Row("Unrecognized field", rf'Unrecognized field "{_NAME}"', Clues("absent")),
     Row("creator property", rf"Missing required creator property '{_NAME}'", Clues("required")),
     Row("resolve type id", r"resolve type id '(?P<bare>[^'\n]{0,200})'(?:[^=\n]{0,400}known type ids = \[(?P<words>[^\]]{1,2000})\])?", Clues("enum", "string")),
-    Row("No enum constant", r"No enum constant (?P<owner>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=[\s\\\"])", _ENUM),
+    Row("No enum constant", r"No enum constant (?P<owner>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=\s+\S|[\\\"])", _ENUM),
     Row("reference chain", "through reference chain"),
     # serde.
     Row("missing field", rf"missing field `{_NAME}`", Clues("required")),

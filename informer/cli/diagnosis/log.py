@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import BinaryIO
 
 from attrs import define, field
@@ -14,6 +14,7 @@ from informer.cli.diagnosis.clues import Clues
 MAX_LINE = 1 << 20
 MAX_ERRORS = 50
 _MAX_LINES = 40  # of one wrapped error
+_BLOCK = 1 << 16
 _REMEMBERED = 4096
 
 # A record begins with a time, a level or the like, perhaps behind the prefix of `kubectl logs --prefix`.
@@ -23,7 +24,9 @@ _BEGINNING = re.compile(
 )
 _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-_KEYWORD = re.compile("|".join(map(re.escape, sorted(decoders.KEYWORDS))).encode())
+_SPACE = b" \t\r\n"
+_KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
+_KEYWORD = max(map(len, _KEYWORDS))
 _CHAIN = b"referencechain"
 
 
@@ -69,27 +72,37 @@ class Log:
         """Each line that may have an error, with the lines that it is wrapped over."""
         lines: list[bytes] = []
         size, has_error, tail = 0, False, b""
-        for line in self._lines(stream):
-            flat = line.translate(None, b" \t\r\n")
-            keyword = _KEYWORD.search(flat)
-            another = has_error and keyword and keyword[0] != _CHAIN
+        for line, keywords in self._lines(stream):
+            flat = line.translate(None, _SPACE)
+            another = has_error and any(word in flat for word in keywords if word != _CHAIN)
             if another or _BEGINNING.match(line) or (has_error and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
                 if has_error:
                     yield b"".join(lines)
                 lines, size, has_error, tail = [], 0, False, b""
-            has_error = has_error or bool(keyword or (tail and _KEYWORD.search(tail + flat[:30])))
+            flat = tail + flat
+            has_error = has_error or any(word in flat for word in keywords)
             lines.append(line)
-            size, tail = size + len(line), (tail + flat)[-30:]
+            size, tail = size + len(line), flat[-_KEYWORD:]
             while not has_error and (len(lines) > _MAX_LINES // 2 or size > MAX_LINE + 1):
                 size -= len(lines.pop(0))
         if has_error:
             yield b"".join(lines)
 
-    def _lines(self, stream: BinaryIO) -> Iterator[bytes]:
-        while line := stream.readline(MAX_LINE + 1):
-            if len(line) <= MAX_LINE or line.endswith(b"\n"):
-                yield line
-                continue
-            self.skipped += 1
-            while line and not line.endswith(b"\n"):
-                line = stream.readline(MAX_LINE)
+    def _lines(self, stream: BinaryIO) -> Iterator[tuple[bytes, Sequence[bytes]]]:
+        """Each line, with the keywords that its block of lines has: mostly none or one, which saves half of the time."""
+        rest, tail, too_long = b"", b"", False
+        while block := stream.read(_BLOCK) or (rest and b"\n"):
+            if too_long:
+                _, end, block = block.partition(b"\n")
+                too_long = not end
+            whole, end, rest = (rest + block).rpartition(b"\n")
+            flat = tail + whole.translate(None, _SPACE)
+            keywords, tail = [word for word in _KEYWORDS if word in flat], flat[-_KEYWORD:]
+            for line in whole.split(b"\n") if end else ():
+                if len(line) > MAX_LINE:
+                    self.skipped += 1
+                else:
+                    yield line + b"\n", keywords
+            if len(rest) > MAX_LINE:
+                self.skipped += 1
+                rest, too_long = b"", True

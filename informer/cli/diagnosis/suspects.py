@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from enum import Enum, auto
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import Raw
 
 from informer.checks import formats, openapi_formats, patterns
 from informer.checks.crd_schema import Schema, re2_pattern, schema_at, types_of
@@ -16,10 +19,17 @@ from informer.cli.checks import KINDS
 from informer.cli.diagnosis.clues import Clues
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
+from informer.codec.raw_json import DECODE_ERRORS
 from informer.core.problems import Path
 
 _TYPES = {b'"': "string", b"{": "object", b"[": "array", b"t": "boolean", b"f": "boolean", b"n": "null"}
-_OPENINGS = {"string": b'"', "number": b"0-9-", "boolean": b"tf", "null": b"n"}
+_OPENINGS = {"string": b'"', "number": b"-0123456789", "boolean": b"tf", "null": b"n"}
+_DECODED: Mapping[str, Set[type]] = {
+    "string": {str}, "number": {int, Raw}, "boolean": {bool}, "null": {type(None)}, "array": {list}, "object": {dict},
+}  # fmt: skip
+_CONTAINERS = {dict, list}
+_decode = msgspec.json.Decoder(float_hook=Raw).decode  # a fraction keeps its digits
+_encode = msgspec.json.encode
 _CHECKED_BY_THE_SERVER = {"apiVersion", "kind", "metadata"}
 _FREE_TEXT = {
     "annotations",
@@ -101,10 +111,13 @@ class Suspects:
         self._value = _plain(clues.value or "") if clues.found != "number" or str(clues.value).isdigit() else b""
         if clues.found == "string" and clues.exact_value and self._value == str(clues.value).encode(errors="replace"):
             self._value = b'"' + self._value + b'"'
-        # Most objects have the field, with another type. Not to open them takes a third off the time of the search.
-        opening = _OPENINGS.get(clues.found, b"") if clues.found else b"\0-\xff"
+        # Most objects have the field, with another type. They are not opened, which saves two thirds of the time.
+        openings = re.escape(b"{[" + _OPENINGS.get(clues.found, b"" if clues.found else b"".join(_OPENINGS.values())))
+        name = re.escape(self._name)
         whole = self._name == self._last.encode(errors="replace")
-        self._field = re.compile(re.escape(self._name) + (rb'"\s*:\s*[{\[' + opening + b"]" if whole else b""))
+        self._field = re.compile(rb'%b(?<="%b)"\s*:\s*[%b]' % (name, name, openings) if whole else name)
+        self._way = tuple(filter(None, clues.trail))[:-1] if clues.trail[:1] in {("spec",), ("status",)} else ()
+        self._sort = _DECODED.get(clues.found)
         self._align = lru_cache(4096)(self._aligned)
         self._stance = lru_cache(4096)(self._schema_says)
 
@@ -114,30 +127,38 @@ class Suspects:
 
     def find(self, raw: bytes) -> Iterator[tuple[Place, Found]]:
         """The values in an object that fit."""
-        if self._value not in raw:
+        if self._value not in raw or (self._last and not self._field.search(raw.lower())):
             return
-        stack: list[tuple[Path, bytes, bool]] = [((), raw, not self._last)]
-        while stack:
-            path, value, inside = stack.pop()
-            if inside and path and self.fits(value) and (place := self._place(path, value)):
-                yield place, Found(path, value)
-            if value[:1] in b"{[" and (inside or self._field.search(value.lower())):
-                stack += [
-                    ((*path, key), member, inside or (isinstance(key, str) and key.lower() == self._last))
-                    for key, member in reversed(members(value))
-                    if self._value in member and (path or key not in _CHECKED_BY_THE_SERVER)
-                ]
+        for path, value in self._below_the_name(raw):
+            if self._sort is None or type(value) in self._sort:
+                text = _encode(value)
+                if self.fits(text) and (place := self._place(path, text)):
+                    yield place, Found(path, text)
 
     def places_of_name(self, raw: bytes) -> Iterator[Steps]:
         """The paths at which an object has a field with the last name of the trail."""
-        stack: list[tuple[Path, bytes]] = [((), raw)]
-        while stack:
-            path, value = stack.pop()
-            for key, member in members(value) if self.is_peer(value) else ():
-                if path or key not in _CHECKED_BY_THE_SERVER:
-                    stack.append(((*path, key), member))
-                    if str(key).lower() == self._last:
-                        yield (*self._general(path, ()), str(key))
+        for path, _ in self._below_the_name(raw):
+            if str(path[-1]).lower() == self._last:
+                yield (*self._general(path[:-1], ()), str(path[-1]))
+
+    def _below_the_name(self, raw: bytes) -> Iterator[tuple[Path, Any]]:
+        """The decoded values at and below the trail's last name; all of them when there is no trail."""
+        last, tops = self._last, {}
+        for top, text in members(raw):
+            if top not in _CHECKED_BY_THE_SERVER and (str(top).lower() == last or self.is_peer(text)):
+                with suppress(*DECODE_ERRORS):
+                    tops[top] = _decode(text)
+        todo: list[tuple[Path, Any, bool, Steps]] = [((), tops, not last, self._way)]
+        for path, holder, inside, way in todo:
+            if way and type(holder) is dict and way[0] in holder:  # a struct on the trail: the rest of it is not meant
+                todo.append(((*path, str(way[0])), holder[way[0]], inside, way[1:]))
+            elif type(holder) in _CONTAINERS:
+                for key, value in holder.items() if type(holder) is dict else enumerate(holder):
+                    named = inside or (type(key) is str and key.lower() == last)
+                    if named:
+                        yield (*path, key), value
+                    if type(value) in _CONTAINERS:
+                        todo.append(((*path, key), value, named, way))
 
     def fits(self, raw: bytes) -> bool:
         """True when a value is what the error says."""

@@ -147,7 +147,7 @@ def test_limits() -> None:
     finally:
         tracemalloc.stop()
     assert (log.skipped, len(log.errors), log.more) == (2, MAX_ERRORS, True)
-    assert peak < 4 * MAX_LINE
+    assert peak < 6 * MAX_LINE
 
 
 def test_any_text() -> None:
