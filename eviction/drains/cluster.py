@@ -52,9 +52,15 @@ class Client(NamedTuple):
     api: Any
     on_unauthorized: Callable[[], Awaitable[None]] | None = None
 
-    def source(self, resource: Resource, field_selector: str) -> ApiListerWatcher:
+    def source(self, resource: Resource, field_selector: str, label_selector: str = "") -> ApiListerWatcher:
         """Return a source to list or watch."""
-        return ApiListerWatcher(self.api, resource, field_selector=field_selector, on_unauthorized=self.on_unauthorized)
+        return ApiListerWatcher(
+            self.api,
+            resource,
+            field_selector=field_selector,
+            label_selector=label_selector,
+            on_unauthorized=self.on_unauthorized,
+        )
 
 
 class _Fields(msgspec.Struct, rename="camel", frozen=True, gc=False):
@@ -310,9 +316,11 @@ async def list_pods(client: Client, node: str) -> PodList:
             return PodList(pods, unreadable, page.resource_version)
 
 
-async def list_objects(client: Client, resource: Resource, field_selector: str = "") -> AsyncIterator[KubeObject]:
+async def list_objects(
+    client: Client, resource: Resource, field_selector: str = "", label_selector: str = ""
+) -> AsyncIterator[KubeObject]:
     """Yield the readable objects of a resource, as they are now."""
-    pager, token = Pager(client.source(resource, field_selector), str(resource)), ""
+    pager, token = Pager(client.source(resource, field_selector, label_selector), str(resource)), ""
     while True:
         items: list[Item[KubeObject] | Withheld] = []
         page = await pager.fetch(ListOptions(continue_token=token), items.append)

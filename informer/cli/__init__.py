@@ -1,3 +1,3 @@
-"""The command line, `python -m informer`: look at a cluster once (`scan`), follow it (`watch`), or see the `demo`."""
+"""The command line, `python -m informer`: look at a cluster (`scan`, `watch`), `drain` nodes, or see the `demo`."""
 
 from __future__ import annotations

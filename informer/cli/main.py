@@ -52,6 +52,8 @@ async def _run(options: argparse.Namespace) -> int:
             from informer.cli.diagnosis.command import run  # noqa: PLC0415 - each command loads what it needs
         case "scan":
             from informer.cli.scan import run  # noqa: PLC0415
+        case "drain":
+            from informer.cli.drain import run  # noqa: PLC0415
         case "watch":
             from informer.cli.watch import run  # noqa: PLC0415
         case _:

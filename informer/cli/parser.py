@@ -6,25 +6,29 @@ import argparse
 import sys
 from contextlib import suppress
 from importlib.metadata import version
+from pathlib import Path
 from typing import NoReturn
 
 from informer.checks.formats import parse_duration
+from informer.cli import drain_options
 from informer.cli.checks import KINDS, parse_check
 from informer.core.resource import require_namespace
 from informer.listerwatcher import timeouts
 
+_MODULE = "python -m informer"
 _COMMANDS = """commands:
   demo    see what an informer does with an unreadable object: needs no cluster, takes seconds
   scan    read a cluster once and list every unreadable object
   watch   follow a resource live
+  drain   cordon nodes and evict their pods, in place of kubectl drain
 
-None of them changes a cluster. `python -m informer scan --help` shows the options of scan."""
+Only drain changes a cluster. `%(prog)s scan --help` shows the options of scan."""
 _CODES = "exit codes: 0 clean, 1 bad objects found, 2 could not look, 130 interrupted"
 _SCAN = """examples:
-  kubectl logs deploy/karpenter | python -m informer scan --error -
-  python -m informer scan nodepools -A --check duration:spec.nodeDrainTimeout
-  python -m informer scan nodepools -A --crd-file new-version.yaml -o json
-  python -m informer scan np --check duration:spec.nodeDrainTimeout --print-rules"""
+  kubectl logs deploy/karpenter | %(prog)s --error -
+  %(prog)s nodepools -A --check duration:spec.nodeDrainTimeout
+  %(prog)s nodepools -A --crd-file new-version.yaml -o json
+  %(prog)s np --check duration:spec.nodeDrainTimeout --print-rules"""
 
 
 class _Parser(argparse.ArgumentParser):
@@ -45,20 +49,18 @@ class _Allow(argparse.Action):
         options.check[-1].append(words)
 
 
-def parser() -> argparse.ArgumentParser:
+def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     """The whole command line."""
     raw = argparse.RawDescriptionHelpFormatter
     whole = _Parser(
-        prog="python -m informer",
-        usage="python -m informer demo | scan RESOURCE | watch RESOURCE",
-        description="Find the Kubernetes objects that cannot be read, and follow the others.",
+        prog=prog,
+        usage="%(prog)s demo | scan RESOURCE | watch RESOURCE | drain NODE...",
+        description="Find the Kubernetes objects that cannot be read, follow the others, and drain nodes.",
         epilog=_COMMANDS,
         formatter_class=raw,
     )
     whole.add_argument("--version", action="store_true", help="show the version and exit")
-    commands = whole.add_subparsers(
-        dest="command", prog="python -m informer", metavar="COMMAND", help=argparse.SUPPRESS
-    )
+    commands = whole.add_subparsers(dest="command", prog=prog, metavar="COMMAND", help=argparse.SUPPRESS)
     scan = commands.add_parser(
         "scan",
         description="Read a cluster once and list every bad object with field, value, reason and the command that fixes it.",
@@ -88,6 +90,14 @@ def parser() -> argparse.ArgumentParser:
     _target(watch)
     watch.add_argument("--seconds", type=float, metavar="N", help="stop after so many seconds (default: Ctrl-C)")
     watch.set_defaults(print_rules=False)
+    drain = commands.add_parser(
+        "drain",
+        description=drain_options.DESCRIPTION,
+        epilog=drain_options.EPILOG,
+        formatter_class=raw,
+        allow_abbrev=False,
+    )
+    drain_options.add_options(drain)
     demo = commands.add_parser(
         "demo", description="See what an informer does with an unreadable object, on an API server inside this program."
     )
@@ -157,8 +167,15 @@ def _timeout(text: str) -> float:
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
     """Read the arguments; what contradicts itself ends with exit code 2."""
-    whole = parser()
-    options = whole.parse_args(arguments)
+    called = Path(sys.argv[0]).name
+    whole = parser(called if arguments is None and not called.endswith((".py", "-c")) else _MODULE)
+    options, rest = whole.parse_known_args(arguments)
+    if options.command == "drain":
+        whole.prog += " drain"
+        if mistake := drain_options.mistake(options, rest):
+            whole.error(mistake)
+    elif rest:
+        whole.error(f"unrecognized arguments: {' '.join(rest)}")
     if options.version:
         print(f"kube-informer {version('kube-informer')}")
         sys.exit(0)
