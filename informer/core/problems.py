@@ -12,6 +12,8 @@ from attrs import asdict, field, frozen
 Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
+REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
+
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
 # Go writes `<`, `>` and `&` as escapes. The last alternative takes a pair of backslashes, after which nothing is escaped.
@@ -87,6 +89,7 @@ class Problem:
         expected_types: the JSON types that a right value can have, such as `("integer",)`; empty when they are not known.
             With `("string",)` the fix command puts the new value into quotes.
         no_command: why a new value at this path is not the fix, if it is not; no command changes the field then.
+            It is set by itself for a list or object of an expected type: most of what is in it is good.
 
     Raises:
         TypeError: the path is one string, or has something else than strings and integers in it.
@@ -100,6 +103,11 @@ class Problem:
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        whole = {"{": "object", "[": "array"}.get(self.value[:1])
+        if whole in self.expected_types and len(self.value) > 2 and not self.no_command:
+            object.__setattr__(self, "no_command", REFUSED_AS_A_WHOLE)
 
     def __getstate__(self) -> Mapping[str, object]:
         return asdict(self, recurse=False)

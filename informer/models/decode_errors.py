@@ -16,7 +16,7 @@ import msgspec
 from attrs import evolve
 
 from informer.codec import fields, raw_json
-from informer.core.problems import JsonType, Path, Problem, excerpt
+from informer.core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, excerpt
 
 Decode: TypeAlias = Callable[[bytes], object]
 
@@ -26,7 +26,6 @@ _EXPECTED = re.compile(r"Expected (.+?)(?:, got `(.+)`)?")
 _STEP = re.compile(r"\.([^.\[]+)|\[(\d+)\]|(\[\.\.\.\])")
 _LIBRARY = __name__.partition(".")[0]
 _BUG = 250  # characters of the text; with the place they stay within what a reason may have
-_WHICH_VALUE = "the decoder does not tell which value in it is wrong"
 _THE_NAME = "its name is refused, not its value"
 _OPENINGS = {
     "null": b"n",
@@ -125,7 +124,9 @@ def _msgspec(error: Exception, raw: bytes, decode: Decode | None) -> Iterator[Pr
     value = fields.value_at(raw, path)
     if match["key"] or not exact:
         if path:
-            yield Problem(path, _text(value), what, no_command="a key in it is refused" if exact else _WHICH_VALUE)
+            yield Problem(
+                path, _text(value), what, no_command="a key in it is refused" if exact else REFUSED_AS_A_WHOLE
+            )
     elif missing := _MISSING.fullmatch(what):
         yield Problem((*path, missing[1]), "", "required and missing")
     elif path and "unknown field" not in what:
@@ -147,7 +148,7 @@ def _refused(path: Path, value: bytes | None, reason: str, expected: str = "", n
         reason,
         expected,
         expected_types=("string",) if opening == b'"' else types,
-        no_command=_WHICH_VALUE if opening in {b"{", b"["} else "",
+        no_command=REFUSED_AS_A_WHOLE if opening in {b"{", b"["} else "",
     )
 
 

@@ -285,6 +285,11 @@ def _notes(log: Log, search: _Search) -> Iterator[str]:
         yield f"the log has more than {MAX_ERRORS} different errors; only the first were searched for"
     yield from dict.fromkeys(search.notes)
     yield from (f"could not list {one_line(name)}: {reason}" for name, reason in search.not_listed.items())
+    if not any(found.report.bad or found.possible for found in search.found):
+        yield (
+            "the object may be fixed or gone; or the value is where this does not look: in an annotation, a label, the"
+            " program's configuration, or another kind (name it as RESOURCE)"
+        )
     for found in search.found:
         if found.incomplete:
             yield f"more objects of {found.resource} may be possible than are shown; -n and -l narrow the search"

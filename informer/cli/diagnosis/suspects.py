@@ -129,11 +129,12 @@ class Suspects:
         """The values in an object that fit."""
         if self._value not in raw or (self._last and not self._field.search(raw.lower())):
             return
-        for path, value in self._below_the_name(raw):
-            if self._sort is None or type(value) in self._sort:
-                text = _encode(value)
-                if self.fits(text) and (place := self._place(path, text)):
-                    yield place, Found(path, text)
+        with suppress(RecursionError):  # of an object that no decoder would read
+            for path, value in self._below_the_name(raw):
+                if self._sort is None or type(value) in self._sort:
+                    text = _encode(value)
+                    if self.fits(text) and (place := self._place(path, text)):
+                        yield place, Found(path, text)
 
     def places_of_name(self, raw: bytes) -> Iterator[Steps]:
         """The paths at which an object has a field with the last name of the trail."""
