@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from copy import deepcopy
 from functools import partial
 from inspect import isawaitable
 from itertools import chain
@@ -22,7 +23,7 @@ from informer.controller.gate import Gate, HeldKeys
 from informer.controller.names import name_set
 from informer.controller.reporting import Reporter
 from informer.controller.run import Run
-from informer.controller.triggers import BACKGROUND, Triggers, require_all_objects
+from informer.controller.triggers import BACKGROUND, Triggers, needs_model, require_all_objects, require_whole_objects
 from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.history import History, RateLimit
@@ -43,6 +44,7 @@ from informer.core.quarantined import QuarantinedObject
 from informer.core.tasks import TaskGroup
 from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
+from informer.models.reader import ModelledObject, UnfitError
 
 _log = logging.getLogger("informer.controller")
 
@@ -82,6 +84,7 @@ class Controller(Generic[M]):
             raise ValueError(f"workers is {workers}; a controller needs at least one")
         if not timeout > 0:
             raise ValueError(f"timeout is {timeout!r}; it must be a positive number of seconds")
+        require_whole_objects(informer)
         self.name = name
         self.informer = informer
         self.workers = workers
@@ -116,7 +119,7 @@ class Controller(Generic[M]):
         """
         for child in children:
             require_all_objects(child)
-            self._triggers.listen(child, self._triggers.owners, None, reads_withheld=True)
+            self._triggers.listen(child, partial(self._triggers.owners, child), None, reads_withheld=True)
         return self
 
     def watches(
@@ -361,7 +364,14 @@ class Controller(Generic[M]):
     def _argument(self, obj: KubeObject | QuarantinedObject) -> Any:
         """Return what the author's function gets. An instance is read anew, since the function may change it."""
         reader = self.informer.reader
-        return obj if reader is None or isinstance(obj, QuarantinedObject) else reader.read(obj)
+        if reader is None or isinstance(obj, QuarantinedObject):
+            return obj
+        try:
+            return reader.read(obj)
+        except UnfitError:  # a validator that looks at the clock must not keep a finalizer from its run
+            if isinstance(obj, ModelledObject):
+                return deepcopy(obj.instance)
+            raise
 
     def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
         """Give a key back to the queue, and say how its run went."""
@@ -389,10 +399,7 @@ class Controller(Generic[M]):
             return None
         if isinstance(found, KubeObject):
             return found
-        raise TypeError(
-            f"controller {self.name} has an informer with `decode`, which keeps too little of an object for a controller;"
-            f" write factory.informer(…, model={type(found).__name__})"
-        )
+        raise needs_model(self.informer)
 
     # ------------------------------------------------------------------ for the manager and the metrics
 

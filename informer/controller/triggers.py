@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from contextlib import suppress
+from inspect import isabstract
+from typing import Any, Protocol, TypeVar, get_type_hints
 
 from attrs import define, field
 
@@ -109,11 +111,15 @@ class Triggers:
         self.listens_to.append(informer)
         self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
 
-    def owners(self, obj: KubeObject | QuarantinedObject) -> list[str]:
+    def owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
         """Return the owners among this controller's objects, whatever version or kind the references name."""
-        namespace = obj.namespace if self.informer.resource.namespaced else ""
+        try:
+            namespace = obj.namespace if self.informer.resource.namespaced else ""
+            references = obj.metadata.owner_references
+        except AttributeError:
+            raise needs_model(children) from None
         keys = []
-        for owner in obj.metadata.owner_references:
+        for owner in references:
             found = self.find(make_key(namespace, owner.name))
             if found is not None and found.uid == owner.uid:
                 keys.append(found.key)
@@ -148,6 +154,26 @@ def require_all_objects(informer: SharedInformer[Any]) -> None:
             f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"
             " ask the factory for it without `shard`"
         )
+
+
+def require_whole_objects(informer: SharedInformer[Any]) -> None:
+    """Refuse a `decode` that declares another result than a `KubeObject`. Of any other, only the first object can tell."""
+    result: object = informer.decode
+    if not isinstance(result, type):
+        with suppress(Exception):  # none, or hints that cannot be resolved
+            result = get_type_hints(result).get("return")
+    if isinstance(result, type) and result is not Any and KubeObject not in result.__mro__:
+        is_general = result is object or isabstract(result) or Protocol in result.__bases__
+        if not is_general:
+            raise needs_model(informer)
+
+
+def needs_model(informer: SharedInformer[Any]) -> TypeError:
+    """Return the error for an informer that has kept something else than its objects."""
+    return TypeError(
+        f"the informer of {informer.name} has a `decode`, which keeps too little of an object for a controller."
+        " To get instances of a class, write factory.informer(…, model=YourClass)"
+    )
 
 
 def _states(change: Change[Any], *, withheld: bool) -> list[Any]:

@@ -294,6 +294,7 @@ class InformerFactory:
 
         reading = decoding if model is None else evolve(decoding, decode=_reader(model, resource, decoding))
         informer = self._make(selection, reading)
+        informer.decode = decode
         if selection.widened() != selection:
             informer.unselected = partial(self._unselected, selection.widened(), reading)
         informer.start_in(self._lifetime)

@@ -102,6 +102,7 @@ class SharedInformer(Generic[T]):
         # For this package: the values as the caches have them. Of an informer with a model, users get the instances.
         self.stored = self._lister = Lister(self.resource, self._caches)
         self.reader: Reader[T] | None = None
+        self.decode: object = None  # as it was passed to a factory
         self._queue_type: type[DeltaQueue[T]] = DeltaQueue
 
     def __repr__(self) -> str:

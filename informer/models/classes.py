@@ -1,4 +1,4 @@
-"""The attributes and the constructor of each kind of class: attrs, dataclass, Struct, or generated for a client."""
+"""The attributes and the constructor of each kind of class: attrs, dataclass, Struct, TypedDict, or generated for a client."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def is_class(cls: object) -> TypeGuard[type]:
         return False
     if issubclass(cls, msgspec.Struct):
         return not cls.__struct_config__.array_like
-    return is_generated(cls) or attrs.has(cls) or dataclasses.is_dataclass(cls)
+    return is_generated(cls) or attrs.has(cls) or dataclasses.is_dataclass(cls) or _is_typed_dict(cls)
 
 
 def describe(cls: type, names: Mapping[str, type]) -> Description:
@@ -74,6 +74,8 @@ def describe(cls: type, names: Mapping[str, type]) -> Description:
         return _generated(cls)
     if issubclass(cls, msgspec.Struct):
         return _struct(cls, names)
+    if _is_typed_dict(cls):
+        return _typed_dict(cls, names)
     attributes = _of_attrs(cls, names) if attrs.has(cls) else _of_dataclass(cls, names)
     try:
         inspect.signature(cls).bind(**{one.argument: None for one in attributes})
@@ -88,11 +90,19 @@ def camel(name: str) -> str:
     return first + "".join(word[:1].upper() + word[1:] for word in others)
 
 
+def _annotations(cls: type) -> Mapping[str, Any]:
+    if sys.version_info >= (3, 14):  # where reading them evaluates them all
+        import annotationlib  # noqa: PLC0415
+
+        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    return inspect.get_annotations(cls)
+
+
 def _hint(cls: type, name: str, names: Mapping[str, type]) -> tuple[Any, type]:
     """Return the hint of one attribute and the class that has it. Hints of other attributes need not be resolvable."""
     for owner in cls.__mro__:
         try:
-            annotations = inspect.get_annotations(owner)
+            annotations = _annotations(owner)
             if name in annotations:
                 inner = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
                 variables = {one.__name__: one for one in getattr(owner, "__type_params__", ())}
@@ -169,6 +179,22 @@ def _required_of(cls: type[msgspec.Struct]) -> set[str]:
     fields, defaults = cls.__struct_fields__, cls.__struct_defaults__
     padded = (*[msgspec.NODEFAULT] * (len(fields) - len(defaults)), *defaults)
     return {name for name, default in zip(fields, padded, strict=True) if default is msgspec.NODEFAULT}
+
+
+def _is_typed_dict(cls: type) -> bool:
+    return issubclass(cls, dict) and hasattr(cls, "__required_keys__")  # also that of typing_extensions
+
+
+def _typed_dict(cls: Any, names: Mapping[str, type]) -> Description:
+    attributes = []
+    for name in _annotations(cls):
+        hint, owner = _hint(cls, name, names)
+        qualifier = typing.get_origin(hint)  # which the class has not seen, if its hints are strings
+        required = qualifier is typing.Required or (
+            name in cls.__required_keys__ and qualifier is not typing.NotRequired
+        )
+        attributes.append(Attribute(name, name, name, hint, required, owner))
+    return Description(attributes, dict)
 
 
 def _generated(cls: Any) -> Description:

@@ -28,6 +28,13 @@ class Duration(timedelta):
 
     __slots__ = ()
 
+    if not TYPE_CHECKING:  # the arguments are those of a timedelta
+
+        def __new__(cls, *parts: Any, **named: Any) -> Self:  # noqa: D102
+            if parts and isinstance(parts[0], str):
+                raise TypeError(f"a text is read by Duration.parse({parts[0]!r})")
+            return super().__new__(cls, *parts, **named)
+
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read a text such as `1h30m`.
@@ -36,7 +43,7 @@ class Duration(timedelta):
             ValueError: Go's `time.ParseDuration` refuses it.
         """
         try:
-            nanoseconds = parse_duration(text)
+            nanoseconds = parse_duration(str.__str__(text))  # a TypeError for a number
         except DurationError as error:
             raise ValueError(f"not a duration: {error}") from None
         return cls(microseconds=nanoseconds // 1000 if nanoseconds >= 0 else -(-nanoseconds // 1000))

@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, get_args, get_origin
 
+from msgspec import Struct
+
 from informer.checks import field_checks
 from informer.core.problems import JsonType, Path, Problem
 from informer.models.duration import Duration
@@ -54,6 +56,8 @@ def of_hint(hint: Any) -> Expected:
         return _one_of([one.value for one in origin])
     if origin in _SCALARS:
         return _SCALARS[origin]
+    if issubclass(origin, Struct) and not origin.__struct_config__.array_like:
+        return OBJECT
     if issubclass(origin, Collection) and not issubclass(origin, str | bytes | bytearray):
         return OBJECT if issubclass(origin, Mapping) else LIST
     return Expected((), f"a value of type {origin.__name__}")

@@ -99,7 +99,7 @@ class Shapes:
             return _collection(place, OBJECT, self._of(values, place), dict, keys, limits)
         if origin in _LISTS and (origin is not tuple or arguments[1:] == (...,) or not arguments):
             item = self._of(arguments[0] if arguments else Any, place)
-            if _LISTS[origin] in {set, frozenset} and isinstance(item, Collection) and item.make in {list, set, dict}:
+            if _LISTS[origin] in {set, frozenset} and arguments and _is_unhashable(_unwrap(arguments[0], place)):
                 raise place.unusable("the items of its set cannot be hashed")
             return _collection(place, LIST, item, _LISTS[origin], None, limits)
         plain = self._plain(hint, place, limits)
@@ -128,8 +128,8 @@ class Shapes:
             branches = [*(branch for branch in branches if branch not in objects), self._tagged(objects, place)]
         if sum("array" in branch.expected.types for branch in branches) > 1:
             raise place.unusable("a union can have only one kind of list; write list[A | B]")
-        # What takes any text comes last, or `str | Duration` would never be a Duration.
-        branches.sort(key=lambda branch: isinstance(branch, Plain) and branch.hint in {str, Any})
+        # What takes the most comes last, or `str | Duration` would never be a Duration.
+        branches.sort(key=lambda branch: isinstance(branch, Plain) and branch.hint in {str, float, Any})
         shape = branches[0] if len(branches) == 1 else Choice(any_of(one.expected for one in branches), branches)
         return Nullable(shape.expected, shape) if nullable else shape
 
@@ -167,11 +167,15 @@ def _collection(place: _Place, *arguments: Any) -> Collection:
         raise place.unusable(str(error)) from None
 
 
+def _is_unhashable(hint: Any) -> bool:
+    return (get_origin(hint) or hint).__hash__ is None
+
+
 def _unwrap(hint: Any, place: _Place) -> Any:
-    """Return the type behind a type variable, a NewType, an alias or Final."""
+    """Return the type behind a type variable, a NewType, an alias or a qualifier such as Final."""
     if isinstance(hint, TypeVar):
         return _unwrap(place.variables.get(hint, hint.__bound__ or Any), _Place(place.name))
-    if get_origin(hint) is typing.Final:
+    if get_origin(hint) in {typing.Final, typing.Required, typing.NotRequired}:
         return _unwrap(get_args(hint)[0], place)
     if isinstance(hint, typing.NewType):
         return _unwrap(hint.__supertype__, place)
@@ -206,7 +210,7 @@ def _require_plain(info: object, seen: set[int]) -> None:
     if isinstance(info, msgspec.inspect.CustomType):
         raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
     if isinstance(info, msgspec.inspect.DataclassType):
-        raise TypeError(f"{info.cls.__name__} stands in a tuple or TypedDict; use a list or a class there")
+        raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")
     if id(info) not in seen and isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field | tuple):
         seen.add(id(info))
         for part in info if isinstance(info, tuple) else msgspec.structs.astuple(info):

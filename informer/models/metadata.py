@@ -33,6 +33,8 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
 
     @classmethod
     def _from_python(cls, value: object) -> Self:
+        if isinstance(value, dict):
+            value = {key: member for key, member in value.items() if member is not None}
         try:
             return value if isinstance(value, cls) else msgspec.convert(value, cls)
         except msgspec.ValidationError as error:

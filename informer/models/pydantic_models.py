@@ -10,16 +10,19 @@ from typing import Annotated, Any, Self, TypeAlias, Union, get_args, get_origin
 
 import msgspec
 from attrs import Factory, define
+from msgspec import Raw
 
 from informer.codec import fields
 from informer.core.problems import Path, Problem
 from informer.models import decode_errors
 from informer.models.expected import MISSING, OBJECT, Expected, any_of, of_hint
-from informer.models.shapes import NULL, Shape, fold, warn_of_spelling
+from informer.models.shapes import MOST_PROBLEMS, RAW_NULL, Shape, fold, warn_of_spelling
 
 _log = logging.getLogger("informer.models")
 
 _JSON_TYPE_ERRORS = {f"{name}_type" for name in ("int", "float", "bool", "string", "list", "dict", "model")}
+_members = msgspec.json.Decoder(dict[str, Raw]).decode
+_elements = msgspec.json.Decoder(list[Raw]).decode
 # Errors of pydantic, each with what is left of its location.
 _Errors: TypeAlias = Sequence[tuple[Path, Mapping[str, Any]]]
 
@@ -71,7 +74,7 @@ class _Place:
         values = [branch for branch in branches if branch not in (None, type(None))]
         place = known[identity] = cls(any_of(OBJECT if is_pydantic(one) else of_hint(one) for one in values))
         place.is_union = any(len([*filter(lambda one: one is not type(None), _branches(hint))]) > 1 for hint in hints)
-        place.nullable = len(values) < len(branches) or Any in values or object in values
+        place.nullable = _is_nullable(branches)
         below: dict[str, list[Any]] = {}
         for model in filter(is_pydantic, branches):
             place.forbids_unknown |= model.model_config.get("extra") == "forbid"
@@ -80,33 +83,40 @@ class _Place:
                     below.setdefault(key, []).append(hint)
                     place.attributes[key] = (model.__name__, attribute)
                     place._alike |= {fold(key): key, fold(attribute): key}
-                if info.is_required() and type(None) in _branches(info.annotation) and len(branches) <= 2:
+                if info.is_required() and _is_nullable(_branches(info.annotation)) and len(values) == 1:
                     place.required.add(next(_keys(model, attribute, info))[0])
         place.members |= {key: cls.of((*one,), ".".join(place.attributes[key]), known) for key, one in below.items()}
         if items := [item for branch in branches for item in _items(branch)]:
             place.each = cls.of((*items,), name, known)
         return place
 
-    def prepare(self, raw: bytes) -> bytes:
-        """Return a JSON text without nulls and without keys that would be refused for being unknown."""
-        if raw.startswith(b"[") and self.each is not None and (self.each.members or self.each.each):
-            return b"[%b]" % b",".join(map(self.each.prepare, fields.list_elements(raw)))
-        if not raw.startswith(b"{") or not (self.members or self.each):
+    def prepare(self, raw: Raw) -> Raw:
+        """Return a JSON text without nulls and without keys that would be refused for being unknown; mostly the same one."""
+        if not (self.members or self.each):
             return raw
-        kept = dict.fromkeys(self.required, NULL)
-        for key, value in fields.object_members(raw).items():
-            if (place := self.members.get(key)) is not None:
-                if value != NULL:
+        opening = bytes(memoryview(raw)[:1])
+        if opening == b"[" and self.each is not None and (self.each.members or self.each.each):
+            found: Any = _elements(raw)
+            kept: Any = [*map(self.each.prepare, found)]
+        elif opening == b"{":
+            found = _members(raw)
+            kept = self._prepare_members(found)
+        else:
+            return raw
+        return raw if kept == found else Raw(msgspec.json.encode(kept))
+
+    def _prepare_members(self, found: Mapping[str, Raw]) -> dict[str, Raw]:
+        kept = dict.fromkeys(self.required, RAW_NULL)
+        for key, value in found.items():
+            if (place := self.members.get(key, self.each)) is not None:
+                if value != RAW_NULL or (place is self.each and place.nullable):
                     kept[key] = place.prepare(value)
-            elif self.each is not None:
-                if value != NULL or self.each.nullable:
-                    kept[key] = self.each.prepare(value)
-            else:
-                if (meant := self._alike.pop(fold(key), None)) is not None:
-                    warn_of_spelling(*self.attributes[meant], meant, key)
-                if not self.forbids_unknown:
-                    kept[key] = value
-        return msgspec.json.encode({key: msgspec.Raw(value) for key, value in kept.items()})
+                continue
+            if (meant := self._alike.pop(fold(key), None)) is not None:
+                warn_of_spelling(*self.attributes[meant], meant, key)
+            if not self.forbids_unknown:
+                kept[key] = value
+        return kept
 
     def locate(self, errors: _Errors, raw: bytes, path: Path) -> Iterator[Problem]:
         """Yield the problems that errors at or below this place stand for."""
@@ -145,6 +155,10 @@ def _branches(hint: Any) -> list[Any]:
     if is_pydantic(hint) and [*hint.model_fields] == ["root"] and any(b.__name__ == "RootModel" for b in hint.__mro__):
         return _branches(hint.model_fields["root"].annotation)
     return [hint]
+
+
+def _is_nullable(branches: Sequence[Any]) -> bool:
+    return any(one in (None, type(None), Any, object) or None in get_args(one) for one in branches)
 
 
 def _items(hint: Any) -> tuple[Any, ...]:
@@ -189,7 +203,7 @@ class Pydantic(Shape):
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         details: list[Any] = []
         try:
-            text = self.place.prepare(raw)
+            text = bytes(self.place.prepare(Raw(raw)))
             value = self._validate(text, details, strict=True)
             if any(map(_wants_python_type, details)):
                 details = [detail for detail in details if not _wants_python_type(detail)]
@@ -199,7 +213,8 @@ class Pydantic(Shape):
         except Exception as error:  # noqa: BLE001 - a bug of a validator
             problems.append(OBJECT.problem(raw if path else b"", path, decode_errors.describe_bug(error)))
             return None
-        problems += dict.fromkeys(self.place.locate([(detail["loc"], detail) for detail in details], raw, path))
+        if details := details[:MOST_PROBLEMS]:
+            problems += dict.fromkeys(self.place.locate([(detail["loc"], detail) for detail in details], raw, path))
         return value
 
     def _validate(self, text: bytes, details: list[Any], *, strict: bool | None) -> Any:

@@ -59,7 +59,7 @@ class Quantity(Decimal):
         Raises:
             ValueError: Kubernetes refuses it.
         """
-        text = text.strip()
+        text = str.strip(text)  # a TypeError for a number
         if problem := quantity_problem(text):
             raise ValueError(problem)
         digits, suffix = split_quantity(text)
@@ -77,7 +77,8 @@ class Quantity(Decimal):
             return "0"
         if self._notation == "binary" and 1024 <= self.copy_abs() <= _LARGEST_BINARY and (whole := int(self)) == self:
             power = max(n for n in range(len(_BINARY)) if whole % 1024**n == 0)
-            return f"{whole // 1024**power}{_BINARY[power]}"
+            if power:  # without its suffix, the server would read it as decimal
+                return f"{whole // 1024**power}{_BINARY[power]}"
         negative, digits, exponent = _EXACT.normalize(self).as_tuple()
         assert isinstance(exponent, int)
         zeros = exponent % 3
@@ -89,7 +90,8 @@ class Quantity(Decimal):
         return f"Quantity({str(self)!r})"
 
     def __format__(self, specifier: str, /, *_: Any) -> str:
-        return super().__format__(specifier) if specifier else str(self)
+        as_number = specifier.endswith((*"eEfFgGn%,",))
+        return super().__format__(specifier) if as_number else format(str(self), specifier)
 
     def __int__(self) -> int:
         if self and self.adjusted() > _DIGITS:

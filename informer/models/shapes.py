@@ -2,7 +2,7 @@
 
 `Shape.read` defines what fits. It goes down the JSON text value by value, lets msgspec check each, and names every bad
 field. `Shape.mirror` is a shortcut for good objects: one Struct for each class, so that msgspec reads all in one pass. It
-takes a fifth of the time, and can only say "fits" or "look closer".
+takes a quarter of the time, and can only say "fits" or "look closer".
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from typing import Annotated, Any, ClassVar, Optional, TypeAlias
 import msgspec
 from attrs import Factory, define, field
 from msgspec import Raw
-from msgspec.structs import astuple
 
 from informer.core.problems import Path, Problem
 from informer.models import decode_errors
@@ -30,7 +29,10 @@ Mirror: TypeAlias = tuple[Any, Callable[[Any], Any] | None]
 Mirrors: TypeAlias = dict["Shape", Mirror]
 
 NULL = b"null"
+RAW_NULL = Raw(NULL)
 _OPENINGS = {b"{": "object", b"[": "array"}
+MOST_PROBLEMS = 100
+"""Of one list or map. To name 300,000 bad items would hold the event loop for seconds."""
 _SKIPPED = 64
 """How many unknown keys of one class a mirror learns. An object with others is read without the shortcut."""
 _NAMEABLE = re.compile(r"[ !#-\[\]-~]{1,100}")  # what msgspec takes for the name of a field
@@ -73,7 +75,7 @@ class Shape:
 
 @define(eq=False)
 class Plain(Shape):
-    """A type that msgspec reads by itself, such as `int`, an enum, or `int | str`."""
+    """A type that msgspec reads by itself, such as `int` or an enum."""
 
     hint: Any
     decode: Callable[[bytes], Any]
@@ -144,15 +146,15 @@ class Collection(Shape):
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         before = len(problems)
         parts = self._decode(self._split, raw, path, problems) or ()
-        if isinstance(parts, dict):
-            texts = {key: bytes(part) for key, part in parts.items() if self.item.nullable or bytes(part) != NULL}
-            values: Any = {
-                key: self.item.read(text, (*path, str(msgspec.to_builtins(key))), problems)
-                for key, text in texts.items()
-            }
-        else:
-            values = [self.item.read(bytes(part), (*path, n), problems) for n, part in enumerate(parts)]
-        return self.make(values) if len(problems) == before else None
+        values = {}
+        for key, part in parts.items() if isinstance(parts, dict) else enumerate(parts):
+            if self.keys is None:
+                values[key] = self.item.read(bytes(part), (*path, key), problems)
+            elif part != RAW_NULL or self.item.nullable:
+                values[key] = self.item.read(bytes(part), (*path, str(msgspec.to_builtins(key))), problems)
+            if len(problems) - before >= MOST_PROBLEMS:
+                break
+        return self.make(values.values() if self.keys is None else values) if len(problems) == before else None
 
     def mirror(self, done: Mirrors) -> Mirror:  # noqa: D102
         (hint, one), make = self.item.mirror(done), self.make
@@ -165,19 +167,20 @@ class Collection(Shape):
 
 @define(eq=False)
 class Choice(Shape):
-    """A union that msgspec cannot read: the first branch that fits."""
+    """A union: the first branch that fits."""
 
     branches: Sequence[Shape]
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        refused: list[Problem] = []
         for branch in self.branches:
             if _OPENINGS.get(raw[:1]) in branch.expected.types:  # no other can be meant, and this one names the field
                 return branch.read(raw, path, problems)
-            refused: list[Problem] = []
+            before = len(refused)
             value = branch.read(raw, path, refused)
-            if not refused:
+            if len(refused) == before:
                 return value
-        problems.append(self.expected.problem(raw, path, "fits none of the types"))
+        problems.append(self.expected.problem(raw, path, refused[0].reason))
         return None
 
 
@@ -332,25 +335,25 @@ class Class(Shape):
             forbid_unknown_fields=self.on_learned is not None,
             gc=False,
         )
-        steps = [(member.argument, make) for member, (_, make) in zip(self.members, mirrors, strict=True)]
-        construct, absent = self.construct, self._absent()
+        done[self] = struct, self._maker(mirrors)
+        return done[self]
 
-        def make(mirrored: Any) -> Any:
-            given = absent.copy()
-            for (argument, one), value in zip(steps, astuple(mirrored)):  # noqa: B905 - the skipped keys come last
-                if value is not None:
-                    if one is None:
-                        given[argument] = value
-                    elif type(value) is not Raw or value != _RAW_NULL:
-                        given[argument] = one(value)
-            return construct(**given)
-
-        done[self] = struct, make
-        return struct, make
+    def _maker(self, mirrors: Sequence[Mirror]) -> Callable[[Any], Any]:
+        """Return the function from a mirror to an instance. It is generated, as attrs' are: a loop takes half as long again."""
+        names: dict[str, Any] = {"construct": self.construct, "NULL": RAW_NULL}
+        lines = ["def make(mirror):", f"given = {self._absent()!r}"]
+        for n, (member, (hint, make)) in enumerate(zip(self.members, mirrors, strict=True)):
+            names[f"make{n}"] = make
+            present = f"(value := mirror.f{n}) is not None{' and value != NULL' if hint is Raw else ''}"
+            lines.append(f"if {present}: given[{member.argument!r}] = {f'make{n}(value)' if make else 'value'}")
+            if member.required and not member.shape.nullable:
+                lines.append("else: raise ValueError")
+        exec("\n    ".join([*lines, "return construct(**given)"]), names)  # noqa: S102 - no text of an object is in it
+        made: Callable[[Any], Any] = names["make"]
+        return made
 
 
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
-_RAW_NULL = Raw(NULL)
 
 
 def warn_of_spelling(cls: str, attribute: str, key: str, found: str) -> None:

@@ -6,7 +6,7 @@ import asyncio
 import copy
 import pickle
 from datetime import timedelta
-from typing import Any
+from typing import Any, Literal
 
 import attrs
 import pytest
@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry
 
 from informer import (
     Added,
+    Duration,
     InformerFactory,
     InformerOptions,
     KubeObject,
@@ -28,7 +29,8 @@ from informer import (
 )
 from informer.controller import Context, Manager
 from informer.testing import FakeApiServer
-from tests.controller.operating import CONFIG_MAPS, EVENTS, WEBSITES, config_map, website
+from tests.controller.operating import CONFIG_MAPS, EVENTS, SECRETS, WEBSITES, config_map, website
+from tests.models.reading import REQUIRED, make
 
 
 @attrs.define
@@ -201,3 +203,67 @@ async def test_the_object_of_a_withheld_run(server: FakeApiServer) -> None:
         await manager.stop()
         await running
     assert seen == ["spec: required and missing (expected: an object)"]
+
+
+async def test_a_validator_that_changes_its_mind(server: FakeApiServer) -> None:
+    """When a validator refuses later what it has accepted, as one that reads the clock does, the run should still come."""
+    server.create(WEBSITES, website())
+    expired, seen = False, []
+
+    @attrs.define
+    class Expiring:
+        spec: Spec
+
+        def __attrs_post_init__(self) -> None:
+            if expired:
+                raise ValueError("too late")
+
+    async def reconcile(site: Expiring, _context: Context) -> None:
+        seen.append(site)
+
+    async with server.api_client() as api, manager_of(api) as manager:
+        sites = manager.factory.informer(WEBSITES, model=Expiring)
+        manager.controller(sites, reconcile)
+        await sites.wait_for_sync()
+        expired = True
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        assert seen == [sites.lister["shop/a"]]
+        assert seen[0].spec is not sites.lister["shop/a"].spec
+        await manager.stop()
+        await running
+
+
+async def test_decode_is_answered_with_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a controller cannot use what `decode` returns, it should point to `model=`, and at once if that is declared."""
+
+    def name_of(obj: KubeObject) -> str:
+        return obj.name
+
+    def whole(obj: KubeObject) -> KubeObject:
+        return obj
+
+    async def reconcile(_site: Any, _context: Context) -> None: ...
+
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    async with server.api_client() as api, manager_of(api) as manager:
+        for number, decode in enumerate((name_of, dict)):
+            with pytest.raises(TypeError, match="has a `decode`.*model=YourClass"):
+                manager.controller(manager.factory.informer(WEBSITES, namespace=f"n{number}", decode=decode), reconcile)
+        controller = manager.controller(manager.factory.informer(WEBSITES, decode=whole), reconcile)
+        controller.owns(manager.factory.informer(CONFIG_MAPS, decode=name_of))
+        await asyncio.sleep(5)
+    assert "model=YourClass" in caplog.text
+
+
+@pytest.mark.parametrize("library", ["attrs", "pydantic"])
+async def test_no_value_of_a_secret(server: FakeApiServer, library: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a Secret does not fit its model, the log should name the field and never its value."""
+    data = make(library, password=(Literal["other"], REQUIRED), wait=(Duration, REQUIRED))
+    server.add_resource(SECRETS)
+    server.create(SECRETS, {"metadata": {"name": "a"}, "data": {"password": "c2VjcmV0", "wait": "1c2VjcmV0"}})
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        factory.informer(SECRETS, model=make(library, data=(data, REQUIRED)))
+        await factory.wait_for_sync()
+    assert "data.password" in caplog.text
+    assert "c2Vj" not in caplog.text

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
 
 import attrs
 import msgspec
@@ -65,6 +65,7 @@ class Cats(Wrapper[Cat]):
 
 class Loose(TypedDict):
     cat: Cat
+    size: NotRequired[int]
 
 
 class Opaque:
@@ -129,6 +130,21 @@ def test_libraries_inside_each_other() -> None:
     assert named(model, value | {"pydantic": {"nodeName": 5}}) == [("pydantic.nodeName", "5")]
 
 
+def test_a_typed_dict() -> None:
+    """When an attribute is a TypedDict, it should be checked key by key."""
+    model = make("attrs", it=(Loose, REQUIRED))
+    assert read(model, {"it": {"cat": {"type": "cat"}}}).it == {"cat": Cat("cat")}
+    assert named(model, {"it": {"size": "1"}}) == [("it.cat", ""), ("it.size", '"1"')]
+    assert named(model, {"it": {}}) == [("it.cat", "")]
+
+
+def test_a_union_of_values() -> None:
+    """When several branches take a value, the most exact should; when none does, the first should say why."""
+    assert repr(read(make("attrs", it=(float | int, 0)), {"it": 2**60 + 1}).it) == f"{2**60 + 1}"
+    (problem,) = problems(make("attrs", it=(Duration | Literal["Never"], "Never")), {"it": "1"})
+    assert str(problem) == 'it is "1": not a duration: missing unit (expected: a duration such as 10m or Never)'
+
+
 def test_generic_classes() -> None:
     """When a class has type arguments, also by its base, they should count."""
     value = {"spec": {"type": "cat"}, "others": [{"type": "cat", "lives": 1}]}
@@ -188,9 +204,10 @@ def test_what_attrs_offers() -> None:
         ("Nowhere", "name 'Nowhere' is not defined"),
         (Tree | Cat, "nothing tells the classes"),
         (list[int] | list[Cat], "only one kind of list"),
-        (Loose, "Cat stands in a tuple or TypedDict"),
+        (tuple[Cat, int], "Cat stands in a tuple"),
         (dict[Cat, int], "Cat stands in"),
         (set[list[int]], "cannot be hashed"),
+        (frozenset[Cat], "cannot be hashed"),
     ],
 )
 def test_a_class_that_cannot_work(hint: Any, why: str) -> None:
@@ -244,6 +261,12 @@ def test_every_bad_field_is_named(library: str) -> None:
         ("spec.name", "", ("string",)),
     ]
     assert "not a duration: missing unit" in found[0].reason
+
+
+@each_library
+def test_very_many_bad_items(library: str) -> None:
+    """When a list has thousands of bad items, only the first hundred should be looked for."""
+    assert len(problems(make(library, it=(list[int], REQUIRED)), {"it": ["a"] * 5000})) == 100
 
 
 def test_a_validator_of_attrs() -> None:
@@ -412,11 +435,14 @@ def test_null_is_absent(library: str) -> None:
         limit=(int | None, 4),
         pointer=(int | None, REQUIRED),
         wait=(Duration, Duration(1)),
+        anything=(Any, REQUIRED),
+        metadata=(Metadata, REQUIRED),
         labels=(Mapping[str, str] | None, None),
         free=(dict[str, Any] | None, None),
     )
     value = {"size": None, "limit": None, "wait": None, "labels": {"a": None}, "free": {"a": None, "b": {"c": None}}}
-    found = read(model, value)
+    found = read(model, value | {"metadata": {"labels": None}})
+    assert (found.anything, found.metadata) == (None, Metadata())
     assert (found.size, found.limit, found.pointer, found.wait, found.labels) == (3, 4, None, timedelta(1), {})
     assert found.free == value["free"]
     assert named(make(library, size=(int, REQUIRED)), {"size": None}) == [("size", "null")]

@@ -67,6 +67,7 @@ def test_arithmetic_of_durations() -> None:
         ("12e6", 12_000_000, "12e6"),
         ("1000", 1000, "1k"),
         ("0.5Ki", 512, "512"),
+        ("62.5Ki", 64_000, "64k"),
         ("0.1n", Fraction(1, 10**9), "1n"),
         ("100Ei", 2**63 - 1, "9223372036854775807"),
         ("123456789012345678901234567890123", 123456789012345678901234567890123, "123456789012345678901234567890123"),
@@ -98,11 +99,20 @@ def test_arithmetic_of_quantities() -> None:
     ]
     assert results[11] == 10**30 + Fraction(1, 10)
     assert cpu < Quantity(0.2) < 1 < memory
-    assert (int(memory), float(cpu), f"{cpu:.2f}") == (2**30, 0.1, "0.10")
+    assert (int(memory), float(cpu), f"{cpu:.2f}", f"{memory:>4}") == (2**30, 0.1, "0.10", " 1Gi")
     with pytest.raises(TypeError):
         memory + "1Gi"
     with pytest.raises(ValueError, match="not a quantity"):
         memory * float("nan")
+
+
+def test_mistakes() -> None:
+    """When a text and a number are mixed up, a TypeError should say so."""
+    with pytest.raises(TypeError, match=r"Duration\.parse\('10m'\)"):
+        Duration("10m")
+    for cls in (Duration, Quantity):
+        with pytest.raises(TypeError, match="'str'"):
+            cls.parse(5)
 
 
 def test_a_huge_quantity() -> None:
