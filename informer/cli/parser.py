@@ -74,6 +74,9 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         help="find the objects that cause this error of a controller in Go, Java or Rust; - reads a whole log from "
         "standard input. Searches all namespaces without -n, and needs no RESOURCE",
     )
+    scan.add_argument(
+        "--model", metavar="MODULE:CLASS", help="check by a class of your program, as model= does; it is imported"
+    )
     scan.add_argument("-o", "--output", choices=("table", "json", "yaml"), default="table")
     scan.add_argument(
         "--print-rules",

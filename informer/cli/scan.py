@@ -10,6 +10,7 @@ from informer.checks.crd_schema import open_places, version_schema
 from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
 from informer.cli.errors import CommandError, one_line
+from informer.cli.model import find_model, reading
 from informer.cli.target import Target, open_target
 from informer.cli.unreadable import Search
 from informer.core.errors import ApiError
@@ -25,26 +26,29 @@ async def run(options: argparse.Namespace) -> int:
     Raises:
         CommandError: it could not look.
     """
+    model = None if options.model is None else find_model(options.model)
     async with open_target(options, verb="list") as target:
         if options.print_rules:
             print(rules.text(options.check, target.resource, target.crd, as_json=options.output == "json"))
             return 0
         try:
-            return await _scan(options, target)
+            return await _scan(options, target, model)
         except ApiError as error:
             if not is_storage_error(error):
                 raise
             return await _name_unreadable(options, target, error)
 
 
-async def _scan(options: argparse.Namespace, target: Target) -> int:
+async def _scan(options: argparse.Namespace, target: Target, model: object) -> int:
     unseen = UnseenPaths(one.check for one in options.check)
 
     def look(obj: KubeObject) -> Sequence[Problem]:
         unseen.look_into(obj.raw)
         return ()
 
-    report = await scan(target.source, checks=[*target.checks, look], request_timeout=options.request_timeout)
+    with reading(model, target.resource) as reader:
+        checks = [*target.checks, look]
+        report = await scan(target.source, checks=checks, decode=reader, request_timeout=options.request_timeout)
     by = _checked_by(options)
     _print(
         options, target, render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by), report
@@ -92,6 +96,7 @@ def _checked_by(options: argparse.Namespace) -> str:
     by = [render.count(len(options.check), "check")] if options.check else []
     by += ["the schema of the CRD"] if options.crd_schema else []
     by += [f"the schema in {one_line(options.crd_file)}"] if options.crd_file else []
+    by += [f"the model {one_line(options.model)}"] if options.model else []
     return " and ".join(by)
 
 

@@ -1,0 +1,56 @@
+"""`--model package.module:Class`: imports a program's model, and shows what the library says about it."""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import reduce
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+from informer.cli.errors import CommandError, one_line
+from informer.core.resource import Resource
+from informer.models.reader import Reader
+
+
+def find_model(text: str) -> Any:
+    """Import a class, also from the working directory.
+
+    Raises:
+        CommandError: there is no such class.
+    """
+    module, _, name = text.partition(":")
+    if not (name and all(part.isidentifier() for part in module.split("."))):
+        raise CommandError(f"--model is written package.module:Class, not {one_line(text)!r}")
+    if (here := str(Path.cwd())) not in sys.path:  # last, so that no file here replaces an installed package
+        sys.path.append(here)
+    try:
+        found = reduce(getattr, name.split("."), import_module(module))
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the program's own code
+        raise CommandError(f"cannot import {one_line(text)}: {type(error).__name__}: {one_line(error)}") from None
+    if found is None:
+        raise CommandError(f"{one_line(text)} is None, and no class")
+    return found
+
+
+@contextmanager
+def reading(model: Any, resource: Resource) -> Iterator[Reader[Any] | None]:
+    """Yield the reader of a model, if there is one, and print its warnings as notes: a misspelt key withholds nothing.
+
+    Raises:
+        CommandError: the model cannot work.
+    """
+    log, handler = logging.getLogger("informer.models"), logging.StreamHandler(sys.stderr)
+    handler.setFormatter(logging.Formatter("note: %(message)s"))
+    log.addHandler(handler)
+    try:
+        try:
+            reader = None if model is None else Reader(model, resource)
+        except TypeError as error:
+            raise CommandError(one_line(error)) from None
+        yield reader
+    finally:
+        log.removeHandler(handler)

@@ -1,0 +1,89 @@
+"""`scan --model`, and `scan(model=)`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from informer import ApiListerWatcher, scan
+from informer.cli.model import find_model
+from informer.testing import FakeApiServer
+from tests.cli.conftest import NODEPOOLS, Cli, pool
+
+PROGRAM = """
+import attrs, datetime, msgspec
+
+@attrs.frozen
+class Spec:
+    node_drain_timeout: datetime.timedelta
+
+@attrs.frozen
+class NodePool:
+    spec: Spec
+
+class Snake(msgspec.Struct):
+    class Spec(msgspec.Struct):
+        node_drain_timeout: str = ""
+    spec: Spec
+
+@attrs.frozen
+class Broken:
+    spec: complex
+"""
+
+pytestmark = pytest.mark.usefixtures("kubeconfig")
+
+
+@pytest.fixture(autouse=True)
+def _program(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    (tmp_path / "my_pools.py").write_text(PROGRAM)
+    (tmp_path / "my_script.py").write_text("raise SystemExit('no arguments')")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    server.create(NODEPOOLS, pool("good"))
+    server.create(NODEPOOLS, pool("bad", "1"))
+    yield
+    sys.modules.pop("my_pools", None)
+
+
+async def test_what_would_be_withheld(server: FakeApiServer, cli: Cli) -> None:
+    """When a model is given, the command and the function should name what an informer would withhold."""
+    found = await cli("scan", "nodepools", "-A", "--model", "my_pools:NodePool")
+    by_check = await cli("scan", "nodepools", "-A", "--check", "duration:spec.nodeDrainTimeout")
+    assert (found.code, found.out, found.err) == (1, by_check.out, by_check.err)
+    async with server.api_client() as api:
+        source, model = ApiListerWatcher(api, NODEPOOLS), find_model("my_pools:NodePool")
+        report = await scan(source, model=model)
+        with pytest.raises(TypeError, match="not both"):
+            await scan(source, model=model, decode=dict)
+    assert (report.checked, [entry.name for entry in report.bad]) == (2, ["bad"])
+
+
+async def test_a_missed_key(cli: Cli) -> None:
+    """When a model misses a key by its spelling, the scan should say so, though nothing is bad."""
+    found = await cli("scan", "nodepools", "-A", "--model", "my_pools:Snake")
+    assert found.code == 0
+    assert found.out.endswith("none of them bad by the model my_pools:Snake\n")
+    assert "note: Spec.node_drain_timeout reads the key 'node_drain_timeout', but an object has 'nodeD" in found.err
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("my_pools.NodePool", "--model is written package.module:Class"),
+        ("src/my_pools.py:NodePool", "--model is written package.module:Class"),
+        ("", "--model is written package.module:Class"),
+        ("nowhere:NodePool", "No module named 'nowhere'"),
+        ("my_pools:Pool", "has no attribute 'Pool'"),
+        ("my_script:Pool", "SystemExit: no arguments"),
+        ("my_pools:attrs", "model= takes an attrs class"),
+        ("my_pools:__doc__", "is None"),
+        ("my_pools:Broken", "Broken.spec cannot be read from JSON"),
+    ],
+)
+async def test_mistakes(cli: Cli, text: str, error: str) -> None:
+    """When the model cannot be had or cannot work, one line should say why."""
+    assert error in (await cli("scan", "nodepools", "-A", "--model", text)).error
