@@ -257,3 +257,19 @@ def test_chart():
     drawn = ET.fromstring(chart.draw({"table": {"rows": rows, "bursts": [[500, 1]]}}))
     widths = [float(bar.get("width", 0)) for bar in drawn.iter("{http://www.w3.org/2000/svg}rect")]
     assert widths == [300, 150, 300, 300, 100, 300]
+
+
+@pytest.mark.real_time
+def test_models(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When models are measured, the page should get a row that has the peer's figures, and keep its other text."""
+    from tests.bench import models
+
+    (tmp_path / "performance.md").write_text(f"before\n{models.BEGIN}old\n{models.END}\nafter")
+    monkeypatch.setattr(models, "per_call", lambda call: bool(call()))
+    monkeypatch.setattr(models, "pairs", lambda first=[next(models.pairs())]: first)  # noqa: B008
+    monkeypatch.setattr(models, "RELEASE", "unknown")
+    monkeypatch.setattr("sys.argv", ["models", "--objects", "2", "--out", str(tmp_path)])
+    models.main()
+    text = (tmp_path / "performance.md").read_text()
+    assert (text[:6], text[-5:], "old" in text) == ("before", "after", False)
+    assert "| `V1Pod` of kubernetes-asyncio | 1.0 (1.00 ×) | 1.0 by the client |" in text
