@@ -10,12 +10,13 @@ import sys
 import textwrap
 import time
 from collections.abc import Callable
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
-from attrs import define, field
+from attrs import define, field, frozen
 
 from eviction import EvictionThrottle, evict_node
-from informer import InformerFactory, Removed, Resource, checks
+from informer import InformerFactory, Metadata, Resource
 from informer.checks.formats import parse_duration
 from informer.cli import render
 
@@ -29,9 +30,24 @@ _SECONDS = 10.0  # for anything that is expected to happen
 _NEXT = """\
 Try it on your cluster (read-only):
   python -m informer scan nodes -A --check quantity:status.capacity.memory
-In your program:
-  pools = factory.informer(NODEPOOLS, checks=[checks.duration("spec.nodeDrainTimeout")])
+In your program, with an attrs class whose spec has `node_drain_timeout: timedelta`:
+  pools = factory.informer(NODEPOOLS, model=NodePool)
 The tutorial is docs/tutorial.md."""
+
+
+@frozen
+class Spec:
+    """What the demo's program needs of a NodePool."""
+
+    node_drain_timeout: timedelta
+
+
+@frozen
+class NodePool:
+    """The demo's model."""
+
+    metadata: Metadata
+    spec: Spec
 
 
 async def run(options: argparse.Namespace) -> int:
@@ -77,11 +93,9 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
 async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
     deleted: list[str] = []
     async with InformerFactory(api) as factory:
-        await screen.scene("kube-informer checks each object on its own")
-        pools = factory.informer(NODEPOOLS, checks=[checks.duration("spec.nodeDrainTimeout")])
-        pools.add_handler(
-            on_change=lambda change: deleted.append(change.object.name) if isinstance(change, Removed) else None
-        )
+        await screen.scene("kube-informer reads each object into the program's class on its own")
+        pools = factory.informer(NODEPOOLS, model=NodePool)
+        pools.add_handler(on_delete=lambda pool: deleted.append(pool.metadata.name))
         await factory.wait_for_sync(timeout=_SECONDS)
         screen.fact(
             "59 NodePools are in the cache, and the log says what is wrong with the other one", len(pools.lister) == 59

@@ -16,7 +16,7 @@ from attrs import define
 from kubernetes_asyncio import config
 from kubernetes_asyncio.client import ApiException, CoreV1Api
 
-from informer import Resource
+from informer import Duration, Resource
 from informer.controller import Manager
 from informer.testing import FakeApiServer
 from tests.docs.pages import program
@@ -126,7 +126,8 @@ def register_publisher(kopf: Any) -> None:
     @kopf.on.update("example.test", "v1", "websites", field="spec")
     @kopf.timer("example.test", "v1", "websites", interval=3600, initial_delay=3600)
     async def publish(spec: Any, name: str, namespace: str | None, patch: Any, memo: Any, **_: Any) -> None:
-        text = f"server_name {spec['domain']}; refresh {spec.get('refresh', '10m')};"
+        refresh = Duration.parse(spec.get("refresh", "10m"))
+        text = f"server_name {spec['domain']}; refresh {refresh.total_seconds():.0f};"
         config_map = {"metadata": {"name": f"{name}-site"}, "data": {"site.conf": text}}
         kopf.adopt(config_map)
         try:
@@ -155,7 +156,7 @@ async def test_before_and_after(kopf: Kopf, kubeconfig: Path) -> None:
             server.patch(WEBSITES, "shop", {"spec": {"domain": "new.example"}}, namespace="default")
             await asyncio.sleep(5)
             (changed,) = server.objects(CONFIG_MAPS)
-            assert changed["data"] == {"site.conf": "server_name new.example; refresh 10m;"}
+            assert changed["data"] == {"site.conf": "server_name new.example; refresh 600;"}
             server.patch(WEBSITES, "shop", {"spec": {"domain": "shop.example"}}, namespace="default")
             await asyncio.sleep(5)
             server.delete(CONFIG_MAPS, "shop-site", namespace="default")

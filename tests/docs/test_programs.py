@@ -21,7 +21,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from eviction import DrainError, EvictionThrottle, PassResults
-from informer import InformerFactory, InformerOptions, Resource, Shard, SharedInformer, SyncError
+from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
@@ -357,30 +357,17 @@ async def _(names: dict[str, Any]) -> None:
         await asyncio.to_thread(refused.stop)
 
 
-@scenario("howto/typed: with_msgspec")
+@scenario("howto/typed: node_pools")
 async def _(names: dict[str, Any]) -> None:
-    await typed(names["with_msgspec"])
-
-
-@scenario("howto/typed: with_models")
-async def _(names: dict[str, Any]) -> None:
-    async with cluster() as (_server, api):
-        models = names["Models"](api)
-        await typed(lambda factory: names["with_models"](factory, models), refused=[])
-
-
-async def typed(make: Callable[[InformerFactory], SharedInformer[Any]], *, refused: list[str] | None = None) -> None:
-    """Good pods arrive as the type; the one with a number for its node does not, and asking twice gives the same informer."""
     async with cluster() as (server, api), InformerFactory(api) as factory:
-        server.create(PODS, pod("bad", 7))
-        server.create(PODS, pod("worse", []))
-        pods = make(factory)
-        assert make(factory) is pods
+        for name, timeout in (("good", "10m"), ("bad", "1")):
+            spec = {"nodeDrainTimeout": timeout, "limits": {"memory": "1Gi"}}
+            server.create(NODEPOOLS, {"metadata": {"name": name, "namespace": "shop"}, "spec": spec})
+        pools = names["node_pools"](factory)
         await factory.wait_for_sync(timeout=10)
-        one = pods.lister.get("web-1", namespace="shop")
-        assert "node-1" in {getattr(one, "node", ""), getattr(getattr(one, "spec", None), "node_name", "")}
-        expected = ["bad", "worse"] if refused is None else refused
-        assert sorted(entry.name for entry in pods.lister.withheld()) == expected
+        (good,) = pools.lister.list()
+        assert (good.spec.node_drain_timeout.total_seconds(), good.spec.limits) == (600, {"memory": 2**30})
+        assert [entry.name for entry in pools.lister.withheld()] == ["bad"]
 
 
 async def for_a_while(coroutine: Any) -> None:

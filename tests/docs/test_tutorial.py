@@ -95,7 +95,7 @@ async def test_deleted_website(running: FakeApiServer) -> None:
     await running.wait_until(lambda: running.objects(WEBSITES) == [])
     await asyncio.sleep(5)
     closed = [event["message"] for event in running.objects(EVENTS) if event["reason"] == "Closed"]
-    assert sorted(closed) == [f"{name} is closed, and its domain is free" for name in ("blog", "shop")]
+    assert sorted(closed) == [f"default/{name} is closed, and its domain is free" for name in ("blog", "shop")]
 
 
 async def test_turns_bad(running: FakeApiServer) -> None:

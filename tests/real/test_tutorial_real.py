@@ -50,7 +50,7 @@ async def test_tutorial(core: Cluster, tutorial: Any) -> None:
             await asyncio.sleep(0.1)
     await manager.stop()
     await running
-    assert config_map["data"] == {"site.conf": "server_name shop.example; refresh 10m;"}
+    assert config_map["data"] == {"site.conf": "server_name shop.example; refresh 600;"}
     (ready,) = site["status"].pop("conditions")
     assert site["status"] == {"domain": "shop.example"}
     assert ready.keys() == {"type", "status", "reason", "message", "lastTransitionTime", "observedGeneration"}
