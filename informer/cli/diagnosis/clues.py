@@ -49,7 +49,8 @@ class Clues:
         version: of that kind.
         group: of that kind.
         owner: the name of a type or controller, which may be that of the kind or of the field.
-        near: a few bytes of the object around the value.
+        near: a few bytes of the object before and after the place at which jsoniter has stopped.
+        guess: all names in jsoniter's error, of which the trail has the only certain one.
     """
 
     fault: str = ""
@@ -63,7 +64,8 @@ class Clues:
     version: str = ""
     group: str = ""
     owner: str = field(default="", eq=False)
-    near: str = field(default="", eq=False)  # it may have the resource version in it
+    near: tuple[str, str] | None = field(default=None, eq=False)  # it may have the resource version in it
+    guess: Steps = field(default=(), eq=False)
 
     @property
     def exact_value(self) -> bool:

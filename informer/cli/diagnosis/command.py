@@ -148,11 +148,15 @@ class _Search:
             named = _named(kinds, clues)
             if clues.kind and not named:
                 self.notes.append(f"{self.cluster} has no kind {one_line(clues.kind)}; is it the right cluster?")
+            if len(named) > 1:
+                self.notes.append(
+                    f"the error may be about {_some([*map(str, named)])}; name the RESOURCE to decide more"
+                )
             if not named:
                 self.not_listed |= {group: explain(error, self.cluster) for group, error in discovery.failures.items()}
             for resource in named or [one for one in _resources(kinds) if not built_in_kind(one)]:
                 hinted = clues.owner in {f"{resource.kind}{part}" for part in ("", "Spec", "Status")}
-                plan.setdefault(resource, []).append((clues, bool(named) or hinted))
+                plan.setdefault(resource, []).append((clues, len(named) == 1 if named else hinted))
         return plan
 
     async def _search(self, resource: Resource, asked: Sequence[tuple[Clues, bool]]) -> None:

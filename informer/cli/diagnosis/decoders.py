@@ -72,7 +72,7 @@ ROWS: Sequence[Row] = (
     Row("expect { or n", r"expect \{ or n(?:, but found (?P<opening>\S))?", Clues("object")),
     Row("expect [ or n", r"expect \[ or n(?:, but found (?P<opening>\S))?", Clues("array")),
     Row(": overflow", r"(?:readU|ReadI|ReadUi)i?nt(?P<bits>8|16|32|64): overflow", Clues(found="number")),
-    Row("unexpected character", r"readUint(?P<bits>32|64): unexpected character"),
+    Row("unexpected character", r"readUint(?P<bits>32|64): unexpected character(?:[^|]{0,50}#10 byte of \.\.\.\|[^\\]{9}(?P<stop>[^\\]))?"),
     Row("float as int", "can not decode float as int", Clues("integer", "number")),
     Row("invalid number", "readNumberAsString: invalid number", Clues("number")),
     # Go: protobuf's JSON.
@@ -147,7 +147,7 @@ def _knowledge(clues: Clues) -> tuple[int, ...]:
         bool(clues.found),
         bool(clues.words),
     )
-    return (*told, len(clues.kind))
+    return (*told, len(clues.kind), bool(clues.near))
 
 
 def _unescaped(text: str) -> str:
@@ -175,6 +175,8 @@ def _clues(given: Clues, groups: Mapping[str, str]) -> Clues:
             given = evolve(given, **_GROUPS[name](part))
     if "value" in groups:
         given = evolve(given, found="string", value=_unescaped(groups["value"]), partial="end" not in groups)
+    if groups.get("stop") == "-":  # a signed type has read the sign before
+        given = evolve(given, fault=f"uint{groups['bits']}")
     if given.found == given.fault == "string":  # of Java's types, a string is all that is known
         given = evolve(given, fault="")
     return given
@@ -208,6 +210,7 @@ _GROUPS: Mapping[str, Callable[[str], dict[str, Any]]] = {
     "words": _words,
     "owner": lambda text: {"owner": text},
     "bits": lambda text: {"fault": f"int{text}" if f"int{text}" in RANGES else "integer"},
+    "stop": lambda text: {"found": _FOUND.get(text, "")},
     "go": lambda text: _wanted(names.go_type(text), text),
     "java": lambda text: _wanted(names.java_type(text), text),
     "rust": lambda text: _wanted(names.rust_type(text), text),

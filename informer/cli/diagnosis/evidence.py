@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from enum import Enum, auto
 
 from attrs import Factory, define, evolve, frozen
@@ -22,7 +22,7 @@ from informer.cli.diagnosis.clues import TEXT_FAULTS
 from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, text_stance, type_of
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
-from informer.core.problems import Problem, path_text
+from informer.core.problems import JsonType, Problem, path_text
 
 _BAD = 2
 _LONG_TRAIL = 4  # so many names are not those of another kind by chance
@@ -74,18 +74,18 @@ class _Peers:
 
 @frozen
 class Finding:
-    """The verdict on a place, with the `--check` that finds its fault again; None where no check knows the rule."""
+    """The verdict on a place, the `--check` that finds its fault again if there is one, and the types of a right value."""
 
     verdict: Verdict
     option: CheckOption | None
-    schema: Schema
+    types: tuple[JsonType, ...]
 
     def problem(self, found: Found) -> Problem:
         """The problem of one value at this place."""
         value = found.raw.decode("utf-8", "backslashreplace")
         check = self.option.check if self.option else None
         reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"
-        problem = Problem(found.path, value, reason, expected_types=types_of(self.schema))
+        problem = Problem(found.path, value, reason, expected_types=self.types)
         if check is not None:
             types = check.expected_types or problem.expected_types
             problem = evolve(problem, expected=check.expected, expected_is_constant=True, expected_types=types)
@@ -117,14 +117,15 @@ class Evidence:
         schema = schema_of(self.suspects.schema, place.steps)
         if self.suspects.clues.fault == "required":
             verdict = Verdict.BAD if place.stance is Stance.REFUSES else self._usually_there(place.steps)
-            return Finding(verdict, _option("required", place.steps), schema)
-        peers = self._peers(place.steps, dict.fromkeys([*self.sample, *examples[:1]]))
-        verdict = self._verdict(place, schema, peers, examples)
+            return Finding(verdict, _option("required", place.steps), types_of(schema))
+        peers = self._peers(place, examples)
+        verdict = self._verdict(place, schema, peers, quoted=self._is_quoted(examples, values))
         option = self._option(place.steps, schema, peers) if verdict is not Verdict.GOOD else None
         finds_again = option is not None and all(option.check.judge(value) for value in values)
-        return Finding(verdict, option if finds_again else None, schema)
+        types = ("string",) if self.suspects.clues.of_text else types_of(schema)
+        return Finding(verdict, option if finds_again else None, types)
 
-    def _verdict(self, place: Place, schema: Schema, peers: _Peers, examples: Iterable[bytes]) -> Verdict:
+    def _verdict(self, place: Place, schema: Schema, peers: _Peers, *, quoted: bool) -> Verdict:
         clues = self.suspects.clues
         if not (clues.fault or clues.found):  # every value fits
             return Verdict.POSSIBLE
@@ -144,7 +145,7 @@ class Evidence:
             - usual
             + (place.trail in {Trail.LOOSE, Trail.EXACT} or (place.trail is Trail.END and self._only_one(place.steps)))
             + (self.kind_known and clues.exact_value)
-            + (bool(clues.near) and any(clues.near.encode(errors="replace") in raw for raw in examples))
+            + quoted
         )
         if place.stance is Stance.ASKS:
             return Verdict.POSSIBLE if points >= _BAD else Verdict.GOOD
@@ -152,6 +153,17 @@ class Evidence:
         if points >= _BAD and (specific or self.kind_known or by_schema >= _BAD):
             return Verdict.BAD
         return Verdict.POSSIBLE if points > 0 or (specific and not usual) else Verdict.GOOD
+
+    def _is_quoted(self, objects: Iterable[bytes], values: Iterable[bytes]) -> bool:
+        """True when jsoniter's excerpt is from one of the objects, and it has stopped in one of the values."""
+        if self.suspects.clues.near is None:
+            return False
+        before, after = (part.encode(errors="replace") for part in self.suspects.clues.near)
+        rest = before[-1:] + after
+        return any(before + after in raw for raw in objects) and any(
+            rest.startswith(value[: len(rest)]) or before.endswith(value[-len(before) :]) or before[-4:] in value
+            for value in values
+        )
 
     def _schema_agrees(self, place: Place, schema: Schema) -> bool:
         """True when the schema describes the field as what the decoder wants."""
@@ -198,10 +210,13 @@ class Evidence:
         there = [bool(found.raw) for raw in self.sample for found in values_at(raw, steps, absent=True)]
         return Verdict.POSSIBLE if 2 * sum(there) >= len(there) or len(there) == 1 else Verdict.GOOD
 
-    def _peers(self, steps: Steps, objects: Iterable[bytes]) -> _Peers:
+    def _peers(self, place: Place, examples: Sequence[bytes]) -> _Peers:
         peers = _Peers()
-        for raw in objects:
-            sorts = {self._sort(found.raw, peers) for found in values_at(raw, steps) if found.raw != b"null"}
+        # `[*]` stands for keys and indexes, and a list says nothing about the members of an object in its place.
+        ends = {type(found.path[-1]) for raw in examples[:1] for found in values_at(raw, place.steps)}
+        for raw in dict.fromkeys([*self.sample, *examples[:1]]):
+            values = [found.raw for found in values_at(raw, place.steps) if type(found.path[-1]) in ends or not ends]
+            sorts = {self._sort(value, peers) for value in values if value != b"null"}
             peers.right += "right" in sorts
             peers.alike += "alike" in sorts
             peers.other += "other" in sorts
@@ -236,8 +251,9 @@ class Evidence:
             words = {word for word in named if text_stance(schema, word) is Stance.ASKS}
             words |= peers.words if clues.exact_value and clues.fault != "base64" and not self.sensitive else set()
             return _option(clues.fault, steps, sorted(words - {clues.value}))
-        types: Mapping[str, str] = {"null": ""}
-        usual = [*types_of(schema)[:1], *(types.get(name, name) for name, _ in peers.types.most_common(1))]
+        if clues.fault == "int32" and clues.found != "string" and (schema.get(INT_OR_STRING) or peers.types["string"]):
+            return _option("int-or-string", steps)  # Go names the type of its number
+        usual = [*types_of(schema)[:1], *(name for name, _ in peers.types.most_common(1))]
         return _option(clues.fault or next((name for name in usual if name != clues.found), ""), steps)
 
 

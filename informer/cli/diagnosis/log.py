@@ -17,14 +17,14 @@ _MAX_LINES = 40  # of one wrapped error
 _BLOCK = 1 << 16
 _REMEMBERED = 4096
 
-# A record begins with a time, a level or the like, perhaps behind the prefix of `kubectl logs --prefix`.
+# A record begins with a time, a level or the like, perhaps behind a frame or the name of a pod.
 _BEGINNING = re.compile(
-    rb'(?:\[pod/\S+ )?(?:[IWEF][0-9]{4} |\[?[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9]|\{"\w+": ?["0-9]|(?:time|ts|level)='
+    rb'(?:\xe2\x94\x82 )?(?:\[pod/\S+ |[\w.-]{0,63} +\| )?(?:[IWEF][0-9]{4} |\[?[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9]|\{"\w+": ?["0-9]|(?:time|ts|level)='
     rb"|\[?(?:INFO|WARN|ERROR|DEBUG)|[Ee]rror:|[Ff]ailed to |\s*$)"
 )
 _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
-_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-_SPACE = b" \t\r\n"
+_DECORATION = re.compile(r"\x1b\[[0-9;]*m|^│ |(?<! ) *│\r?$", re.MULTILINE)  # colours, and the frame of k9s
+_SPACE = " \t\r\n│".encode()
 _KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
 _KEYWORD = max(map(len, _KEYWORDS))
 _CHAIN = b"referencechain"
@@ -50,7 +50,7 @@ class Log:
         log = cls()
         seen: set[int] = set()  # a controller repeats its error every few seconds
         for record in log._records(stream):
-            text = _COLOUR.sub("", record.decode("utf-8", "replace"))
+            text = _DECORATION.sub("", record.decode("utf-8", "replace"))
             if (digest := hash(_TIME.sub("", text))) not in seen:
                 if len(seen) >= _REMEMBERED:
                     seen.clear()

@@ -19,7 +19,7 @@ _KINDS = [
     for pattern in (
         rf"(?P<group>\b[a-z][a-z0-9.-]{{0,200}})?/(?P<version>{_VERSION}),\s?(?:Kind|Resource)=(?P<kind>\w{{1,63}})",
         rf"(?:list|watch|watch\s?of|type\W{{1,3}})\s?\*(?:(?P<version>{_VERSION})|\w{{1,63}})\.(?P<kind>[A-Z]\w{{0,62}})(?![\w\n])",
-        rf"\b(?P<version>{_VERSION})\.(?P<kind>[A-Z]\w{{0,62}}?)(?:List\.(?:ListMeta: )?Items|\.(?:Spec|Status|ObjectMeta)):",
+        rf"\b(?P<version>{_VERSION})\.(?P<kind>[A-Z]\w{{0,62}}?)(?:List)?(?:\.|: )(?:Items|Spec|Status|\w{{4,6}}Meta):",
         rf'\b(?P<kind>[A-Z]\w{{0,62}}) in version "(?P<version>{_VERSION})" cannot be handled',
         rf"object\.ref=(?P<kind>[A-Z]\w{{0,62}})\.(?P<version>{_VERSION})\.",
         r'controller\.name="(?P<kind>[a-z0-9]{1,63})\.',
@@ -32,10 +32,10 @@ _LINK = re.compile(
     r'\s*(?:[\w$]{1,100}\.){0,30}([\w$]{1,100})(?:\[\])?\[(?:"([^"\n]{0,300})"|([0-9]{1,9}))\]\s*(->|\))?'
 )
 _SERDE_PATH = re.compile(r"\b(?:items\[[0-9]+\]\.)?((?:spec|status)(?:\.[\w/-]+|\[[0-9]+\])*): $")
-_JSONITER_NAME = re.compile(r"\b([A-Z]\w*):\s*")
-_JSONITER_NOISE = re.compile(r"Read[A-Z]\w*|UnmarshalJSON")
-_JSONITER_TYPE = re.compile(r"\b\w+\.[A-Z]\w*\.[A-Z]\w*:")
-_JSONITER_NEAR = re.compile(r"byte of \.\.\.\|([^\n]{12,20}?)\|\.\.\.")
+# `v1.Pool.Spec: v1.PoolSpec.Size:`, or before 2018 `v1.Pool: Spec: v1.PoolSpec: Size:`.
+_JSONITER_START = re.compile(r"\b\w{1,63}\.[A-Z]\w{0,99}(?:\.[A-Z]\w{0,99}:|:\s(?:Items|Spec|Status):)")
+_JSONITER_NAME = re.compile(r"(?:\.[A-Z]\w{0,99}\.|:\s{1,9})(?!Read[A-Z])([A-Z]\w{0,99})(?=:)")
+_JSONITER_NEAR = re.compile(r"#10 byte of \.\.\.\|([^\n]{10})([^\n]{1,10}?)\|\.\.\.")
 _REACH = 2000  # characters before the error in which its trail can stand
 
 _GO_TYPES: Sequence[tuple[str, str]] = (
@@ -111,11 +111,11 @@ def with_place(clues: Clues, text: str, start: int) -> Clues:
     before = text[max(0, start - _REACH) : start]
     if chain := _CHAIN.search(text, start):
         clues = _with_chain(clues, text[chain.end() : chain.end() + 10 * _REACH])
-    elif not clues.trail and (types := _JSONITER_TYPE.search(before)):
+    elif not clues.trail and (first := _JSONITER_START.search(before)):
         # jsoniter also lists fields that it has tried after the error, before the right one.
-        fields = [name for name in _JSONITER_NAME.findall(before, types.start()) if not _JSONITER_NOISE.fullmatch(name)]
+        fields = tuple(_JSONITER_NAME.findall(before, first.start()))
         near = _JSONITER_NEAR.search(text, start)
-        clues = evolve(clues, trail=tuple(fields[-1:]), near=near[1] if near else "")
+        clues = evolve(clues, trail=fields[-1:], guess=fields, near=near and (near[1], near[2]))
     elif path := _SERDE_PATH.search(before[-300:]):
         clues = evolve(clues, trail=(*dotted(path[1]), *clues.trail))
     for pattern in () if clues.kind else _KINDS:

@@ -202,7 +202,12 @@ class Suspects:
             if steps[-len(clues.trail) :] != clues.trail:
                 return None
             return steps, Trail.EXACT if steps == clues.trail else Trail.END
-        named = _positions(path, clues.trail)
+        named = _positions(path, clues.guess)
+        if (
+            any(isinstance(part, str) and n not in named for n, part in enumerate(path[: max(named, default=0)]))
+            or not named
+        ):
+            named = _positions(path, clues.trail)
         if not named or (clues.fault == "absent" and named[-1] < len(path) - 1):
             return None
         # The keys that the trail leaves out must be those of maps.
@@ -213,10 +218,10 @@ class Suspects:
             return None
         steps = self._general(path, [n for n in left_out if n not in declared])
         below = named[-1] < len(path) - 1
+        if below and clues.fault in _NO_SCALARS:  # the items of a good list fit "a string where a list belongs"
+            return steps, Trail.NONE if named[0] or isinstance(path[-1], str) else Trail.LOOSE
         if named[0]:
             return steps, Trail.END
-        if below and clues.fault in _NO_SCALARS:  # the items of a good list fit "a string where a list belongs"
-            return steps, Trail.NONE if left_out and left_out[-1] > named[-1] else Trail.LOOSE
         maps = all(isinstance(parents[n].get("additionalProperties"), Mapping) for n in left_out)
         return steps, Trail.EXACT if maps and not declared else Trail.LOOSE
 

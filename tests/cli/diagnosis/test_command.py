@@ -94,6 +94,20 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
         ' #10 byte of ...|"nobase64!"}}|..., bigger'), None, [{"name": "no base64"}],
         {"keys": {"a": "nobase64!"}}, "spec.keys.a", "base64:spec.keys[*]",
     ),
+    "an integer or a string": (
+        go("number 0.5", "spec.surge", "int32"), None, [{"surge": "25%"}, {"surge": 1}],
+        {"surge": 0.5}, "spec.surge", "int-or-string:spec.surge",
+    ),
+    "all of jsoniter's names": (
+        "v1beta1.NodePool.Spec: v1beta1.NodePoolSpec.Inputs: v1.Inputs.Items: []v1.Item: decode slice: expect [ or n, but",
+        None, [{"inputs": {"items": [{"a": "b"}]}, "outputs": {"items": {"a": "b"}}}, {"outputs": {"items": []}}],
+        {"inputs": {"items": "a"}}, "spec.inputs.items", "array:spec.inputs.items",
+    ),
+    "an excerpt speaks for its own value alone": (
+        'v1beta1.NodePool.Spec: v1.Expose.Port: readUint32: unexpected character: ?, error found in #10 byte of ...|:{"port":"80"}}}|...',
+        None, [{"service": {"port": 80}, "probe": {"port": 80}}],
+        {"probe": {"port": "http"}, "service": {"port": "80"}}, "spec.service.port", "int32:spec.service.port",
+    ),
     "no trail, and a schema that has changed": (
         "json: cannot unmarshal number into Go value of type string", {"version": TEXT, "size": {"type": "integer"}},
         [{"version": "5", "size": 5}], {"version": 5, "size": 5}, "spec.version", "string:spec.version",
@@ -177,6 +191,27 @@ async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[
     printed = (await cli("scan", "--error", line)).out
     assert "kubectl" not in printed
     assert printed.endswith(": none shown to be bad, 1 possible\n")
+
+
+async def test_two_projects_with_one_kind(server: FakeApiServer, cli: Cli) -> None:
+    """When two groups have the kind of the line, it should not accuse a value that the other's schema asks for."""
+    other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
+    server.add_resource(other)
+    server.create(CRDS, nodepools_crd(size=TEXT))
+    create(server, "good", {"size": "large"})
+    create(server, "fine", {"size": 1}, other)
+    create(server, "bad", {"size": "2"}, other)
+    found = await cli("scan", "--error", go("string", "spec.size", "int32"), "-o", "json")
+    assert (fields(found.json["bad"]), found.json["resource"]) == (["bad spec.size"], str(other))
+    assert "name the RESOURCE" in found.err
+
+
+async def test_progress(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When several resources are searched at a terminal, it should show which, and clear that line at the end."""
+    server.add_resource(SHOPS)
+    assert "\r" not in (await cli("scan", "--error", WEEK)).err
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    assert "2 of 2: shops.v1.shop.test\r\x1b[Klooking at" in (await cli("scan", "--error", WEEK)).err
 
 
 async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:

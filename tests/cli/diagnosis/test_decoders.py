@@ -52,6 +52,9 @@ ERRORS: list[tuple[str, Clues]] = [
     (ITER + "[]string: decode slice: expect [ or n, but found {, error", Clues("array", "object", **SIZE)),
     (ITER + "readUint32: overflow, error found", Clues("int32", "number", **SIZE)),
     (ITER + "readUint64: unexpected character: \ufffd, error found", Clues("integer", **SIZE)),
+    (ITER + "readUint32: unexpected character: ?, error found in #10 byte of ...|abcdefghi-1|...", Clues("uint32", "number", **SIZE)),
+    ("v1.Shop: Spec: v1.ShopSpec: Size: ReadBool: expect t or f, but found 1", Clues("boolean", "number", **SIZE)),
+    (ITER + "[]v1.Shelf: decode slice: expect [ or n, but", Clues("array", **SIZE)),
     (ITER + "assertInteger: can not decode float as int", Clues("integer", "number", **SIZE)),
     (ITER + "readNumberAsString: invalid number", Clues("number", **SIZE)),
     (ITER + 'unmarshalerDecoder: time: invalid duration "x", error', Clues("duration", "string", "x", **SIZE)),
@@ -113,8 +116,8 @@ def test_each_row_has_an_example() -> None:
 def test_wrapped_and_cut(text: str, clues: Clues) -> None:
     """When a terminal has wrapped a line it should give the same clues, and when it is cut short no other value or field."""
     line = FORMS["klog"](text)
-    for width in (61, 80):
-        assert errors_in("\n".join(line[start : start + width] for start in range(0, len(line), width))) == [clues]
+    for width, frame in ((61, "{}\n"), (80, "{}\n"), (70, "│ {:70} │\n")):
+        assert errors_in("".join(frame.format(line[n : n + width]) for n in range(0, len(line), width))) == [clues]
     if " " not in (clues.value or ""):
         assert errors_in(textwrap.fill(text, 50, break_long_words=False, break_on_hyphens=False)) == [clues]
     for end in range(60, len(line), 5):
