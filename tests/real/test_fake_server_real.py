@@ -8,6 +8,7 @@ A real server has other writers, and counts their writes too: a list or a bookma
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -449,3 +450,32 @@ async def test_watches(crd_kubeconfig: Path) -> None:
         for query, rest in watches:
             assert rest.status != 200 or '"name":"last"' in await next_line(rest), query
             rest.close()
+
+
+@pytest.mark.one_client
+@pytest.mark.parametrize(
+    ("kind", "spec"),
+    [("Pod", {"spec": {"containers": [{"name": "c", "image": "example.test/none"}]}}), ("ServiceAccount", {})],
+    ids=["pod", "service account"],
+)
+async def test_the_version_of_a_deletion(core_kubeconfig: Path, kind: str, spec: dict[str, Any]) -> None:
+    """When a DELETE is answered with the object, it should have the version of the event; an update that deletes, the one before."""
+    async with both(core_kubeconfig, Resource("", "v1", f"{kind.lower()}s", kind=kind)) as sides:
+        accounts = Resource("", "v1", "serviceaccounts").path(sides[0].namespace)
+        await sides[0].send("POST", accounts, {"metadata": {"name": "default"}}, "application/json")  # a pod needs it
+        held = {"schedulerName": "none"}
+        for side, finalizers in itertools.product(sides, ([], ["example.test/hold"])):
+            name = f"a{len(finalizers)}"
+            body = {"metadata": {"name": name, "finalizers": finalizers}} | {key: spec[key] | held for key in spec}
+            await side.ask(Ask("POST", body=body))
+            query = f"?watch=1&fieldSelector=metadata.name%3D{name}&resourceVersion={await side.version(name)}"
+            _, watch = await side.watch(query, 0)
+            path = side.resource.path(side.namespace, name)
+            answer = await side.send("DELETE", path, None, "")
+            if finalizers:
+                answer = await side.send("PATCH", path, {"metadata": {"finalizers": None}}, MERGE)
+            while (event := json.loads(await next_line(watch)))["type"] != "DELETED":
+                pass
+            watch.close()
+            versions = {one["metadata"]["resourceVersion"] for one in (json.loads(answer.body), event["object"])}
+            assert len(versions) == 1 + len(finalizers), side

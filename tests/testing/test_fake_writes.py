@@ -534,3 +534,11 @@ def test_malformed_secret(content: dict):
     secrets = Resource.parse("secrets.v1")
     with pytest.raises(StatusError, match="400"):
         FakeCluster([secrets]).create(secrets, {"metadata": {"name": "a"}, **content})
+
+
+async def test_a_deletion_has_its_version(server: FakeApiServer, http: Http):
+    """When a pod is deleted, the answer should have the version of the deletion, so that a program can wait for it."""
+    before = server.create(PODS, {"metadata": {"name": "p", "namespace": "a"}})["metadata"]["resourceVersion"]
+    path = PODS.path("a", "p")
+    assert (await http("DELETE", f"{path}?dryRun=All"))[1]["metadata"]["resourceVersion"] == before
+    assert (await http("DELETE", path))[1]["metadata"]["resourceVersion"] == server.resource_version != before

@@ -318,7 +318,9 @@ class Objects:
     def _replace(self, served: Served, key: Key, new: Object, options: WriteOptions) -> Stored:
         self._validate(served, key[1], served.get(key).metadata, new, options)
         if new["metadata"].get("deletionTimestamp") and not new["metadata"].get("finalizers"):
-            return self._remove(served, key, new, dry_run=options.dry_run)
+            answer = self._remove(served, key, new, dry_run=True)  # unlike a DELETE's, it has the old version
+            self._remove(served, key, new, dry_run=options.dry_run)
+            return answer
         return self._put(served, key, new, dry_run=options.dry_run)
 
     def delete(
@@ -391,9 +393,7 @@ class Objects:
                 return served.stored(key, version, new)
             return Stored(key, version, before.item, before.whole)  # bytes put raw, which cannot be given a version
 
-        if not dry_run:
-            self.history.remove(served.table, key, last)
-        return last(before.version)
+        return last(before.version) if dry_run else self.history.remove(served.table, key, last)
 
     @staticmethod
     def _check_new(served: Served, namespace: str, name: str, meta: Mapping[str, Any]) -> None:
