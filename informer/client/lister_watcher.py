@@ -58,6 +58,8 @@ class ApiListerWatcher:
         resource: what to list and watch.
         namespace: only this namespace; None for all.
         label_selector: as in `kubectl -l`.
+        filter_labels: True leaves out what the server sends against the label selector. False keeps it, for an aggregated API
+            that takes the selector as a query. None checks a label once any object has carried it.
         field_selector: as in `kubectl --field-selector`.
         metadata_only: ask for objects that have nothing but metadata (`PartialObjectMetadata`). Sent back by PUT under its real kind,
             such an object loses its spec.
@@ -81,6 +83,7 @@ class ApiListerWatcher:
         *,
         namespace: str | None = None,
         label_selector: str = "",
+        filter_labels: bool | None = None,
         field_selector: str = "",
         metadata_only: bool = False,
         managed_fields: bool = True,
@@ -95,7 +98,9 @@ class ApiListerWatcher:
         self._resource = resource
         self._path = resource.path(namespace)
         self._api = find_api_client(api_client)
-        self._selection = Selection(resource, namespace or "", label_selector, field_selector, shard)
+        self._selection = Selection(
+            resource, namespace or "", label_selector, field_selector, shard, filter_labels=filter_labels
+        )
         self._metadata_only = metadata_only
         self._on_unauthorized = on_unauthorized
         self._logged_refresh_error = ""
@@ -156,8 +161,6 @@ class ApiListerWatcher:
         elif options.resource_version is not None:
             query["resourceVersion"] = options.resource_version
         headers = {"Accept": _METADATA_ONLY.format("PartialObjectMetadataList") if self._metadata_only else _JSON}
-        if self._selection.restricts:
-            on_item = partial(self._selection.filter_item, on_item)
         began = asyncio.get_running_loop().time()
         async with self._get("list", query, first_byte=options.request_timeout, headers=headers) as response:
             if not has_overflowed(response):
@@ -172,9 +175,10 @@ class ApiListerWatcher:
     ) -> Page[KubeObject]:
         what, expected = f"list {self._resource}", self._last_page_bytes
         body = Body(response, what, seconds=seconds, since=since, expected=expected, may_close=self._large_page_broke)
-        reader = ListReader(body.read, self._decoder, on_item)
         try:
-            page = await reader.read()
+            with self._selection.filtering(on_item) as filter_item:
+                reader = ListReader(body.read, self._decoder, filter_item)
+                page = await reader.read()
         except ApiError as error:
             self._large_page_broke |= error.reason == "ConnectionError" and body.arrived > READ_AHEAD
             raise
@@ -209,7 +213,9 @@ class ApiListerWatcher:
         headers = {"Accept": accept, "Accept-Encoding": "identity"}
         async with self._get("watch", query, first_byte=options.request_timeout, headers=headers) as response:
             with transport.deadline(response, options.timeout + timeouts.WATCH_GRACE, f"watch {self._resource}"):
-                reader = WatchReader(response, self._decoder, self._selection, self._kinds)
+                first_page = ListOptions(resource_version=None, limit=500, request_timeout=options.request_timeout)
+                list_once = partial(self.list, first_page)
+                reader = WatchReader(response, self._decoder, self._selection, self._kinds, list_once)
                 async with aclosing(reader.events(activity.listener())) as events:
                     try:
                         yield events

@@ -6,19 +6,21 @@ Only what is certain is left out: a field selector beyond name and namespace mea
 
 from __future__ import annotations
 
+import enum
 import logging
 import re
-from collections.abc import Mapping
-from contextlib import suppress
-from typing import Any
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final
 
 import msgspec
 
+from informer.client.label_filter import LabelFilter
 from informer.client.shard import Shard
 from informer.codec.raw_json import DECODE_ERRORS
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
-from informer.core.selectors import compile_field_selector, compile_label_selector, field_terms, require_selector
+from informer.core.selectors import compile_field_selector, field_terms, require_selector
 from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnItem, Withheld
 
 _log = logging.getLogger("informer.api")
@@ -28,15 +30,34 @@ _KEY_TERM = re.compile(r"metadata\.name(space)?[!=]")
 _OPENING = re.compile(rb'\{(?:"apiVersion":"[^"\\]*",)?"kind":"[^"\\]*"|\{"apiVersion":"[^"\\]*","[a-j][^"\\]*":')
 
 
+class Undecided(enum.Enum):
+    """Stands for an object that lacks a label which no object has had: see `LabelFilter`."""
+
+    UNDECIDED = enum.auto()
+
+
+UNDECIDED: Final = Undecided.UNDECIDED
+
+
 class Selection:
     """The objects that a source asks for: by namespace, labels, name and shard.
 
     Attributes:
         query: the selectors, as parameters of a request.
         restricts: False when all objects are asked for, so that none needs a look.
+        labels: the label selector.
     """
 
-    def __init__(self, resource: Resource, namespace: str, labels: str, fields: str, shard: Shard | None) -> None:
+    def __init__(
+        self,
+        resource: Resource,
+        namespace: str,
+        labels: str,
+        fields: str,
+        shard: Shard | None,
+        *,
+        filter_labels: bool | None = None,
+    ) -> None:
         self._resource = resource
         self._namespace = namespace
         self.shard = shard
@@ -47,11 +68,10 @@ class Selection:
         }
         self.query = {name: text for name, text in selectors.items() if text}
         self.restricts = bool(namespace or self.query)
-        self._label_words = re.findall(r"[\w./-]+", labels)
-        self._labels = self._fields = None
+        self.labels = LabelFilter(resource, labels, enforce=filter_labels)
+        self._fields = None
         self._warned = False
         with suppress(ValueError):  # the server refuses such a selector, or understands more than we do
-            self._labels = compile_label_selector(labels) if labels else None
             terms = ",".join(filter(_KEY_TERM.match, field_terms(fields)))
             self._fields = compile_field_selector(terms) if terms else None
 
@@ -59,18 +79,30 @@ class Selection:
         """As in `ApiListerWatcher`."""
         if self._namespace not in {"", namespace}:
             return False
-        if not compile_label_selector(self.query.get("labelSelector", ""))(labels):
+        if (matches := self.labels.selects(labels)) is False:
             return False
         if self.shard is not None and not self.shard.may_have(uid):
             return False
-        return None if "fieldSelector" in self.query or (self.shard is not None and not uid) else True
+        return None if "fieldSelector" in self.query or (self.shard is not None and not uid) else matches
 
-    def filter_item(self, on_item: OnItem[KubeObject], item: Item[KubeObject] | Withheld) -> None:
-        """Hand on an item of a list if it was asked for."""
-        if self.filter_event(item) is item:
-            on_item(item)
+    @contextmanager
+    def filtering(self, on_item: OnItem[KubeObject]) -> Iterator[OnItem[KubeObject]]:
+        """Yield a function for the items of one page, which hands on those that were asked for."""
+        undecided: list[Item[KubeObject] | Withheld] = []
 
-    def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | None:
+        def filter_item(item: Item[KubeObject] | Withheld) -> None:
+            if (found := self.filter_event(item)) is item:
+                on_item(item)
+            elif found is UNDECIDED:
+                undecided.append(item)
+
+        yield filter_item if self.restricts else on_item
+        for item in undecided:  # a later one may have had the label
+            if self.filter_event(item) is UNDECIDED:
+                self.labels.take_as_query()
+            filter_item(item)
+
+    def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | Undecided | None:
         """Return the event that a server should have sent in its place; None for none."""
         if isinstance(event, Bookmark):
             return event
@@ -79,13 +111,17 @@ class Selection:
         if not self._has_key(event.key):
             self._warn(event.key)
             return None
-        if self._labels is None or isinstance(event, Deleted):
+        if not self.labels.keys or isinstance(event, Deleted):
             return event
         labels = event.labels if isinstance(event, Item) else event.entry.metadata.labels
-        if self._labels(labels) or not self._has_readable_labels(event, labels):
+        if (matches := self.labels.matches(labels)) or not self._has_readable_labels(event, labels):
             return event
-        self._warn(event.key)
-        return Deleted(event.key, event.uid, event.resource_version, None)  # it may have matched until now
+        return UNDECIDED if matches is None else self.refuse(event)
+
+    def refuse(self, item: Item[KubeObject] | Withheld) -> Deleted[KubeObject]:
+        """Return the event for an object that does not match: it may have until now."""
+        self._warn(item.key)
+        return Deleted(item.key, item.uid, item.resource_version, None)
 
     def _has_readable_labels(self, item: Item[KubeObject] | Withheld, labels: Mapping[str, str]) -> bool:
         """False when `labels` may lack one that the selector names: those that are damaged or no text are not in it."""
@@ -94,7 +130,7 @@ class Selection:
             written = _read_labels(raw or b"").metadata.labels or {}
         except DECODE_ERRORS:
             return bool(labels)
-        return (written.keys() - labels.keys()).isdisjoint(self._label_words)
+        return (written.keys() - labels.keys()).isdisjoint(self.labels.keys)
 
     def _has_key(self, key: str) -> bool:
         namespace, _, name = key.rpartition("/")

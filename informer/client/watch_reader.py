@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -13,26 +13,36 @@ from informer.client.decoder import ItemDecoder, has_usable_key
 from informer.client.http import transport
 from informer.client.http.batching import Batching
 from informer.client.http.body import Lines
-from informer.client.selection import KindFilter, Selection
+from informer.client.selection import UNDECIDED, KindFilter, Selection
 from informer.codec import metadata, raw_json
 from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError, StreamBrokenError
 from informer.core.objects import KubeObject, make_key
-from informer.listerwatcher.protocol import Bookmark, Deleted, Event
+from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, Withheld
 
 _log = logging.getLogger("informer.api")
 
 _MARK = "k8s.io/initial-events-end"
+_MAX_LISTS = 3  # for one watch: a server that forgets its selector may send many objects
 
 
 class WatchReader:
-    """Reads one open watch."""
+    """Reads one open watch. `list_once` reads a page through the same selection, which learns from it."""
 
-    def __init__(self, response: Any, item_decoder: ItemDecoder, selection: Selection, kinds: KindFilter) -> None:
+    def __init__(
+        self,
+        response: Any,
+        item_decoder: ItemDecoder,
+        selection: Selection,
+        kinds: KindFilter,
+        list_once: Callable[[], Awaitable[object]],
+    ) -> None:
         self._response = response
         self._decoder = item_decoder
         self._selection = selection
         self._kinds = kinds
+        self._list_once = list_once
+        self._lists = 0
         self._resource = item_decoder.resource
         self._what = f"watch {self._resource}"
         self._lines = Lines(response, item_decoder.max_object_bytes, self._what)
@@ -56,9 +66,13 @@ class WatchReader:
                     event = await self._unusual(data[start:end])
                 if event is None:
                     continue
-                if selection is None or (event := selection.filter_event(event)) is not None:
+                found = event if selection is None else selection.filter_event(event)
+                if found is UNDECIDED:
+                    assert isinstance(event, Item | Withheld)
+                    found = await self._decide(event)
+                if found is not None:
                     handed_on = True
-                    yield event
+                    yield found
             if lines.delivered > before:  # empty lines may be a proxy's own
                 on_activity()
             batching.note(lines.delivered, arrived)
@@ -67,6 +81,18 @@ class WatchReader:
         rest = lines.fragment
         if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):
             raise self._refusal(rest)
+
+    async def _decide(self, item: Item[KubeObject] | Withheld) -> Event[KubeObject] | None:
+        """Ask a LIST about an object without the selected label. If that is empty, the watch has forgotten the selector."""
+        if self._lists < _MAX_LISTS:
+            self._lists += 1
+            await self._list_once()
+        found = self._selection.filter_event(item)
+        if found is UNDECIDED:
+            return self._selection.refuse(item)
+        if found is item and self._lists > 1:  # the earlier LISTs lagged behind the watch
+            raise self._selection.labels.list_again()
+        return found
 
     async def _unusual(self, line: bytes) -> Event[KubeObject] | None:
         """Any event; None for one to be ignored."""

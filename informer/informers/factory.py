@@ -71,6 +71,7 @@ class _Decoding:
     metadata_only: bool
     managed_fields: bool
     optional: bool
+    filter_labels: bool | None
 
 
 def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str, ...]:
@@ -182,6 +183,7 @@ class InformerFactory:
         *,
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
+        filter_labels: bool | None = None,
         field_selector: str = "",
         shard: Shard | None = None,
         checks: Iterable[Check] = (),
@@ -198,6 +200,7 @@ class InformerFactory:
         model: type[T],
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
+        filter_labels: bool | None = None,
         field_selector: str = "",
         shard: Shard | None = None,
         checks: Iterable[Check] = (),
@@ -214,6 +217,7 @@ class InformerFactory:
         decode: Callable[[KubeObject], T],
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
+        filter_labels: bool | None = None,
         field_selector: str = "",
         shard: Shard | None = None,
         checks: Iterable[Check] = (),
@@ -230,6 +234,7 @@ class InformerFactory:
         decode: Callable[[KubeObject], Any] | None = None,
         namespace: str | Collection[str] | None = None,
         label_selector: str = "",
+        filter_labels: bool | None = None,
         field_selector: str = "",
         shard: Shard | None = None,
         checks: Iterable[Check] = (),
@@ -249,6 +254,8 @@ class InformerFactory:
                 handlers, for which an account needs no more than its permissions in each; see
                 `SharedInformer.add_namespace`.
             label_selector: as in `kubectl -l`.
+            filter_labels: False for an aggregated API that takes the label selector as a query, True for one that ignores it;
+                by default its answers decide.
             field_selector: as in `kubectl --field-selector`.
             shard: only this part of the objects, for replicas that share the work. An object's shard is not that of its
                 owner, so what the objects own, or refer to, is to be followed without one.
@@ -279,7 +286,7 @@ class InformerFactory:
         selection = _Selection(resource, _one_or_several(namespace), label_selector, field_selector, shard)
         if model is not None and decode is not None:
             raise TypeError("pass model= or decode=, not both: a model is read by the library, decode is your own way")
-        decoding = _Decoding(model, decode, as_checks(checks), metadata_only, managed_fields, optional)
+        decoding = _Decoding(model, decode, as_checks(checks), metadata_only, managed_fields, optional, filter_labels)
         if metadata_only:
             require_metadata_checks(decoding.checks)  # here, since behind a `wrap` the source cannot be recognised
         known = self._informers.get(selection)
@@ -335,6 +342,7 @@ class InformerFactory:
             selection.resource,
             namespace=namespace,
             label_selector=selection.label_selector,
+            filter_labels=decoding.filter_labels,
             field_selector=selection.field_selector,
             shard=selection.shard,
             metadata_only=decoding.metadata_only,

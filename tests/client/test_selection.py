@@ -163,3 +163,70 @@ async def test_object_that_loses_all_labels(spec: str) -> None:
     events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
     async with following([widget()], events, label_selector="app") as informer:
         assert (len(informer.lister), informer.lister.complete) == (0, True)
+
+
+def result(name: str, **labels: str) -> dict[str, Any]:
+    """An answer to a query, which lacks the label that was asked for."""
+    found = widget(name)
+    found["metadata"]["labels"] = labels
+    return found
+
+
+def page(*items: Any, more: str = "") -> faults.Answer:
+    return faults.Answer(200, {"metadata": {"resourceVersion": "5", "continue": more}, "items": items})
+
+
+A, B, HAS = result("a"), result("b"), result("has", q="x")
+MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"k8s.io/initial-events-end": "true"}}})
+
+
+@pytest.mark.parametrize(
+    ("options", "lists", "added", "cached"),
+    [
+        pytest.param({}, [page(A)], [B], "a b", id="a query"),
+        pytest.param({}, [page(), page(A)], [A, B], "a b", id="a query without results at first"),
+        pytest.param({}, [page(), page(), page(A, B), page(A, B)], [A, B], "a b", id="a list that lags"),
+        pytest.param({"stream": True}, [page(A, B)], [A, B], "a b", id="a streamed query"),
+        pytest.param(
+            {"label_selector": "q in (x,y),app=web"},
+            [page(result("a", app="web"), B)],
+            [result("c", app="db"), result("d", app="web")],
+            "a d",
+            id="a query beside a label",
+        ),
+        pytest.param({}, [page()] * 4, [A, B] * 5, "", id="only the watch forgets"),
+        pytest.param({}, [page(A, HAS)], [B], "has", id="the label comes later in the page"),
+        pytest.param({}, [page(A, more="2"), page(HAS), page(A, HAS)], [], "has", id="in the next page"),
+        pytest.param({}, [page(A), page(A, HAS)], [HAS], "has", id="in the watch"),
+        pytest.param({"filter_labels": True}, [page(A)], [B], "", id="switched on"),
+        pytest.param({"filter_labels": False}, [page(A, HAS)], [result("b", q="y")], "a b has", id="switched off"),
+    ],
+)
+async def test_a_selector_that_may_be_a_query(
+    options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
+) -> None:
+    """When objects lack the selected label, they should be cached if a LIST returns such objects and none has ever had it."""
+    options = {"label_selector": "q=x"} | options
+    settings = InformerOptions(initial_list="stream" if options.pop("stream", False) else "list")
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        for answer in lists:
+            server.faults.add(match("list"), answer)
+        server.faults.add(match("watch"), faults.Script(*(event("ADDED", one) for one in added), MARK, End.STALL))
+        server.faults.add(match("watch"), faults.Script(End.STALL))
+        async with InformerFactory(api, options=settings) as factory:
+            informer = factory.informer(WIDGETS, **options)
+            await asyncio.sleep(10)
+            assert " ".join(sorted(one.name for one in informer.lister.list())) == cached
+            assert len(server.lists()) == len(lists)
+            assert False not in [informer.selects(one) for one in informer.lister.list()]
+
+
+@pytest.mark.parametrize(("resource", "cached"), [(WIDGETS, 1), (Resource("", "v1", "pods", kind="Pod"), 0)], ids=str)
+async def test_a_query_is_logged(resource: Resource, cached: int, caplog: pytest.LogCaptureFixture) -> None:
+    """When a selector is taken as a query, one line should name the switch; that of a built-in kind never is."""
+    async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.faults.add(match("list"), page(A), times=None)
+        informer = factory.informer(resource, label_selector="q=x")
+        await informer.wait_for_sync()
+        await informer.relist()
+        assert len(informer.lister) == caplog.text.count("filter_labels=False") == cached
