@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import stat
 import sys
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
@@ -16,6 +19,25 @@ def eager(new_loop: LoopFactory) -> LoopFactory:
         return loop
 
     return new_eager_loop
+
+
+@asynccontextmanager
+async def closing_sockets() -> AsyncIterator[None]:
+    """Wait until the sockets opened in the block are closed. A loop that ends before the last bytes of TLS warns of them."""
+    before = _sockets()
+    yield
+    async with asyncio.timeout(60):
+        while _sockets() - before:  # noqa: ASYNC110 - no event tells
+            await asyncio.sleep(0.01)
+
+
+def _sockets() -> set[int]:
+    found = set()
+    for name in os.listdir("/dev/fd"):  # noqa: PTH208
+        with suppress(OSError):
+            if stat.S_ISSOCK((status := os.fstat(int(name))).st_mode):
+                found.add(status.st_ino)
+    return found
 
 
 def _uvloop() -> asyncio.AbstractEventLoop:

@@ -84,9 +84,8 @@ async def get(
     headers = {"Accept": "application/json", **headers}
     async with AsyncExitStack() as stack:
         with errors_as_api_error(what, first_byte):
-            if "watch" in query:
-                api = await stack.enter_async_context(pool.client_for_watch(api))
             async with asyncio.timeout(first_byte):
+                api = await stack.enter_async_context(pool.client_for(api, watch="watch" in query))
                 response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
         stack.callback(_finish, response)
         stack.enter_context(disconnects.reported(response))

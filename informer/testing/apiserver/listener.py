@@ -90,7 +90,8 @@ class Site:
         self._web = _Web(self._handle)
         self._web.notify = self.notify
         loop = asyncio.get_running_loop()
-        self._listener = await loop.create_server(self._web, self.host, self.port)
+        # The kernel retries a connection beyond the backlog after a real second, which may be hours on a virtual clock.
+        self._listener = await loop.create_server(self._web, self.host, self.port, backlog=4096)
         self.port = self._listener.sockets[0].getsockname()[1]
 
     async def stop(self) -> None:

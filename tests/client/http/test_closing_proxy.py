@@ -19,6 +19,7 @@ from aiohttp import StreamReader
 from informer import ApiError, ApiListerWatcher, ListOptions, connect
 from informer.client.http.body import Body
 from tests.clients import open_client
+from tests.hosts import closing_sockets
 from tests.kubeconfigs import isolate, write
 from tests.security.tls import Authority
 from tests.support import WIDGETS
@@ -114,7 +115,7 @@ async def test_every_page_arrives(
     isolate(monkeypatch, tmp_path)
     with proxy(tls, megabytes, compresses=compresses, announced=announced) as url:
         kubeconfig = write(tmp_path / "config", {"server": url, "insecure-skip-tls-verify": True})
-        async with connect(kubeconfig) if client == "connect" else own_client(url) as api:
+        async with closing_sockets(), connect(kubeconfig) if client == "connect" else own_client(url) as api:
             assert await count(ApiListerWatcher(api, WIDGETS)) == megabytes * ITEMS_PER_MB
 
 
@@ -122,7 +123,7 @@ async def test_every_page_arrives(
 async def test_a_larger_page_without_notice(tls: ssl.SSLContext) -> None:
     """When a page is larger than is read ahead, and nothing says that the connection will end, a second attempt should succeed."""
     with proxy(tls, 20, compresses=True, announced=False) as url:
-        async with own_client(url) as api:
+        async with closing_sockets(), own_client(url) as api:
             source = ApiListerWatcher(api, WIDGETS)
             with suppress(ApiError):
                 await count(source)

@@ -209,7 +209,7 @@ async def test_no_free_connection(server: FakeApiServer) -> None:
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
         server.faults.add(match("list"), faults.Script(b"{", End.STALL))
-        async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}):
+        async with await api.call_api(PATH, "GET", _preload_content=False):  # a request of the program's own
             begin = asyncio.get_running_loop().time()
             with pytest.raises(ApiError, match="Timeout: list widgets: no connection within 10 s"):
                 await fetch(api)
