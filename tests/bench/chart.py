@@ -27,6 +27,7 @@ _COMPARED: Sequence[tuple[str, str, Literal["ours", "peer"]]] = (
     ("custom resources: informer, two checks", "custom resources, checked", "ours"),
     ("custom resources: client-go, dynamic", "client-go, dynamic", "peer"),
     ("pods: informer", "pods", "ours"),
+    ("pods: informer on uvloop", "pods, on uvloop", "ours"),
     ("pods: client-go, typed, protobuf", "client-go, typed, protobuf", "peer"),
 )
 

@@ -7,7 +7,6 @@ import gc
 import os
 import re
 import resource
-import selectors
 import subprocess
 import time
 from collections.abc import Coroutine, Sequence
@@ -15,6 +14,8 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
+
+from tests.hosts import HOSTS, closing_sockets
 
 Bursts = Sequence[Sequence[int]]
 """The updates of a run, one burst after the other: how many a second, and how many in all."""
@@ -128,15 +129,12 @@ def bring_updates(go: str, rate: int, count: int) -> None:
     connection.close()
 
 
-def run(work: Coroutine[Any, Any, dict[str, Any]]) -> dict[str, Any]:
-    """Run on the measuring loop, until all connections are closed as well."""
-    selector = selectors.DefaultSelector()
+def run(work: Coroutine[Any, Any, dict[str, Any]], *, uvloop: bool = False) -> dict[str, Any]:
+    """Run on the measuring loop, until all connections are closed as well; or on uvloop, whose turns cannot be measured."""
 
     async def to_the_end() -> dict[str, Any]:
-        result = await work
-        while len(selector.get_map()) > 1:  # noqa: ASYNC110 - no event tells; the loop's own socket stays
-            await asyncio.sleep(0.01)
-        return result
+        async with closing_sockets():
+            return await work
 
-    with asyncio.Runner(loop_factory=lambda: Loop(selector)) as runner:
+    with asyncio.Runner(loop_factory=HOSTS["uvloop"] if uvloop else Loop) as runner:
         return runner.run(to_the_end())

@@ -38,8 +38,9 @@ PROTOBUF = Row("pods: client-go, typed, protobuf", {"row": "client-go", "mode": 
 PLAIN = _custom("custom resources: informer")
 CHECKED = _custom("custom resources: informer, two checks", checked=True)
 PODS = _pods("pods: informer")
+UVLOOP = _pods("pods: informer on uvloop", uvloop=True)
 
-PAIRS = (CHECKED, DYNAMIC, PODS, PROTOBUF)
+PAIRS = (CHECKED, DYNAMIC, PODS, UVLOOP, PROTOBUF)
 TABLE = (
     Row(
         "custom resources: receive and keep the bytes",
@@ -50,6 +51,7 @@ TABLE = (
     DYNAMIC,
     Row("pods: receive and keep the bytes", {"row": "floor", "path": "/api/v1/pods"}, PROTOBUF.name),
     PODS,
+    UVLOOP,
     _pods("pods: informer, `managed_fields=False`", source={"managed_fields": False}),
     _pods("pods: informer, `metadata_only=True`", source={"metadata_only": True}),
     PROTOBUF,

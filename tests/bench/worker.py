@@ -22,7 +22,7 @@ ROWS = {
 
 def main(spec: dict[str, object]) -> None:
     """Measure and print one line of JSON."""
-    row = str(spec.pop("row"))
+    row, uvloop = str(spec.pop("row")), bool(spec.pop("uvloop", False))
     if COUNTING in os.environ:  # a clock that stands still: under callgrind a time slice would end after each object
         time.perf_counter = float
     if row == "import":
@@ -30,7 +30,7 @@ def main(spec: dict[str, object]) -> None:
         importlib.import_module("informer")
         result = {"import informer": (time.process_time() - began) * 1e3}
     else:
-        result = run(importlib.import_module(ROWS[row]).measure(**spec))
+        result = run(importlib.import_module(ROWS[row]).measure(**spec), uvloop=uvloop)
     print(json.dumps(result))
 
 
