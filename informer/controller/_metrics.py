@@ -76,9 +76,10 @@ class ControllerMetrics:
     def __init__(self, registry: CollectorRegistry | None, name: str) -> None:
         self._name = name
         self._families = families_of(registry) if registry is not None else None
-        if self._families is not None:
-            for result in RESULTS:  # 0 from the start, or an alert would not see the first failure as an increase
-                self._families.reconciles.labels(name, result)
+        # Looked up once: `labels` takes longer than counting. Results are 0 from the start, or an alert would not see the first
+        # failure as an increase.
+        self._results = {result: self._families.reconciles.labels(name, result) for result in RESULTS if self._families}
+        self._histograms: dict[Any, Any] = {}
 
     def observe(self, controller: Observed) -> None:
         """Read the gauges from this controller until `forget`."""
@@ -93,18 +94,23 @@ class ControllerMetrics:
     def queued(self, seconds: float) -> None:
         """A key has waited so long for a worker."""
         if self._families is not None:
-            self._families.queue_seconds.labels(self._name).observe(seconds)
+            self._observe(self._families.queue_seconds, seconds)
 
     def finished(self, result: str, seconds: float) -> None:
         """A run has ended."""
         if self._families is not None:
-            self._families.reconciles.labels(self._name, result).inc()
-            self._families.run_seconds.labels(self._name).observe(seconds)
+            self._results[result].inc()
+            self._observe(self._families.run_seconds, seconds)
 
     def unseen(self, seconds: float) -> None:
         """It took so long until the caches had seen the writes of a run."""
         if self._families is not None:
-            self._families.unseen_write_seconds.labels(self._name).observe(seconds)
+            self._observe(self._families.unseen_write_seconds, seconds)
+
+    def _observe(self, family: Any, seconds: float) -> None:
+        if family not in self._histograms:
+            self._histograms[family] = family.labels(self._name)
+        self._histograms[family].observe(seconds)
 
 
 def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> None:

@@ -75,7 +75,10 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
         """
         plain = self._run.writer.plain(self._run.resource, {"status": status})["status"]
-        await self._run.perform(self.key, lambda: self._patcher.patch_status(plain, conditions, replace=replace))
+        if not self._run.under_way and self._patcher.has_status(plain, conditions, replace=replace):
+            await asyncio.sleep(0)  # as in `apply`
+        else:
+            await self._run.perform(self.key, lambda: self._patcher.patch_status(plain, conditions, replace=replace))
 
     async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
         """Change this run's object by a merge patch; nothing is sent if all of it holds already.
@@ -127,7 +130,11 @@ class Context:
             RetryError: It belongs to an object that had this one's name before, and is about to be deleted with it.
         """
         call = Apply(self._run, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of)
-        found = await self._run.perform(call.key, call.apply)
+        # Most calls have nothing to send. They do without the task and the timer of a write, some 100 calls.
+        if not self._run.under_way and (found := call.unchanged()):
+            await asyncio.sleep(0)  # the author may call it in a loop
+        else:
+            found = await self._run.perform(call.key, call.apply)
         self.applied[resource, call.key] = (call.digest, found.resource_version)
         return found
 

@@ -6,10 +6,13 @@ import asyncio
 import logging
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from eviction.requeue import Requeue
 from informer.cache.handlers import Registration
+from informer.cache.reflector_state import is_decimal
+from informer.cache.store import Cache
 from informer.controller.context import Context
 from informer.controller.failures import most_serious
 from informer.controller.writes.writer import Write
@@ -103,10 +106,8 @@ class Run:
         halfway = asyncio.get_running_loop().call_later(SEEN_SECONDS / 2, self._reconnect, informers)
         try:
             async with asyncio.timeout(0.0 if self._skips_caches else SEEN_SECONDS) as self._unseen:
-                for write in self.context.writes:
-                    for informer in informers:
-                        if informer.resource == write.resource:
-                            await _seen(informer, write)
+                for informer in informers:
+                    await _seen(informer, self.context.writes)
                 while any(handler.backlog for handler in handlers):  # noqa: ASYNC110 - never but after a large list
                     await asyncio.sleep(0.001)
         except TimeoutError:
@@ -156,21 +157,27 @@ def is_terminating(obj: object) -> bool:
     return isinstance(obj, KubeObject) and obj.metadata.deletion_timestamp is not None
 
 
-async def _seen(informer: SharedInformer[Any], write: Write) -> None:
-    """Return once a cache has what was written, or something newer; at once if it does not follow that object."""
-    scope = informer.scopes.get("") or informer.scopes.get(write.key.rpartition("/")[0])
-    if scope is None or (not scope.cache.synced and scope.last_error is not None):  # no run can read an old state there
-        return
-    with suppress(ValueError, InformerError):  # a version without an order, or a namespace that is followed no more
-        if write.object is None or write.removed:
-            await waiting.for_object(
-                scope,
-                write.key,
-                lambda obj: (
-                    obj is None or getattr(obj, "uid", "") != write.uid or (not write.removed and is_terminating(obj))
-                ),
-                None,
-            )
-        elif informer.selects(write.object) is True:
-            version, namespace = write.object.resource_version, write.object.namespace
-            await informer.wait_for_version(version, timeout=SEEN_SECONDS, namespace=namespace)
+async def _seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
+    """Return once a cache has what was written, or something newer; at once for objects that it does not follow."""
+    resource = informer.resource
+    for write in reversed(writes):  # the cache mostly has the earlier ones by then
+        if write.resource != resource:
+            continue
+        scope = informer.scopes.get("") or informer.scopes.get(write.key.rpartition("/")[0])
+        if scope is None or (not scope.cache.synced and scope.last_error is not None):
+            continue  # no run can read an old state there
+        with suppress(ValueError, InformerError):  # a namespace that is followed no more
+            if write.object is None or write.removed:
+                await waiting.for_object(scope, write.key, partial(_is_deleted, write), None)
+            elif is_decimal(write.version):  # others have no order
+                has_it = partial(_has_version, scope.cache, int(write.version))
+                if not has_it() and informer.selects(write.object) is True:
+                    await scope.cache.wait(has_it)
+
+
+def _has_version(cache: Cache[Any], version: int) -> bool:
+    return cache.ended or cache.reached(version)
+
+
+def _is_deleted(write: Write, obj: object) -> bool:
+    return obj is None or getattr(obj, "uid", "") != write.uid or (not write.removed and is_terminating(obj))

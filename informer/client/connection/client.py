@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import json
+from contextlib import nullcontext
+from functools import lru_cache
 from typing import Any
+from urllib.parse import urlencode
 
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
@@ -12,8 +16,13 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 from informer.client.connection.identity import basic
 from informer.client.connection.kubeconfig import Context
 from informer.client.connection.login import Login
+from informer.client.http import redirects
 from informer.client.http.body import READ_AHEAD
 from informer.client.http.tracebacks import without_credentials
+
+_OUR_ARGUMENTS = {"query_params", "header_params", "body", "auth_settings", "_preload_content", "_request_timeout"}
+_NO_TIMEOUT = aiohttp.ClientTimeout()
+_query_text = lru_cache(maxsize=64)(urlencode)
 
 
 class ConnectedClient(ApiClient):
@@ -40,8 +49,37 @@ class ConnectedClient(ApiClient):
 
     def call_api(self, *args: Any, **kwargs: Any) -> Any:
         """Send a request as any `ApiClient` does, but leave no credentials in the traceback of an error."""
+        if (
+            redirects.is_ours()
+            and args[1:] == ("PATCH",)
+            and kwargs.keys() == _OUR_ARGUMENTS
+            and not kwargs["_request_timeout"]
+        ):
+            return without_credentials(self._patch(args[0], kwargs))
         call = super().call_api(*args, **kwargs)
         return without_credentials(call) if inspect.isawaitable(call) else call
+
+    async def _patch(self, path: str, request: dict[str, Any]) -> Any:
+        """Send a controller's write. Its values are plain already; to copy and quote them takes the client 130 calls."""
+        rest: Any = self.rest_client
+        headers = request["header_params"] | self.default_headers | ({"Cookie": self.cookie} if self.cookie else {})
+        authorize: Any = self.update_params_for_auth
+        if inspect.isawaitable(authorized := authorize(headers, [], request["auth_settings"])):  # not in older clients
+            await authorized
+        body, query = request["body"], _query_text(tuple(request["query_params"]))
+        options = {
+            name: value
+            for name in ("server_hostname", "proxy", "proxy_headers")
+            if (value := getattr(rest, name, None))
+        }
+        return await rest.pool_manager.request(
+            "PATCH",
+            f"{self.configuration.host}{path}?{query}",
+            headers=headers,
+            data=body if isinstance(body, bytes) else json.dumps(body).encode(),
+            timeout=_NO_TIMEOUT,
+            **options,
+        )
 
     async def close(self) -> None:
         """Close all connections, and end the login."""
@@ -83,7 +121,8 @@ class Session:
         if headers.get("authorization") == login.credentials.authorization:
             del headers["authorization"]
         timeout = options.get("timeout")
-        async with asyncio.timeout(getattr(timeout, "total", timeout) or None):
+        seconds = getattr(timeout, "total", timeout)
+        async with asyncio.timeout(seconds) if seconds else nullcontext():
             attempts = await login.renew_if_due()
             sent = login.credentials
             response = await self._send(method, url, headers, options)
@@ -117,7 +156,13 @@ class Session:
             if login.proxy and login.proxy.user:  # aiohttp quotes the proxy's address when a tunnel is refused
                 route["proxy"] = login.proxy.with_user(None)
                 route["proxy_headers"] = {"Proxy-Authorization": basic(login.proxy.user, login.proxy.password)}
-        return await self._session.request(method, url, headers=headers, **route | options)
+        if not redirects.is_ours():
+            return await self._session.request(method, url, headers=headers, **route | options)
+        response = await self._session.request(
+            method, url, headers=headers, **route | options | {"allow_redirects": False}
+        )
+        redirects.refuse(response)
+        return response
 
 
 def _has(headers: dict[str, str], name: str) -> bool:

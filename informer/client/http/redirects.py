@@ -2,7 +2,8 @@
 
 aiohttp takes the client's own headers, its certificate and the body along, wherever it is sent. Neither client's `call_api` can
 tell it not to, so the client's session gets one more trace, which aiohttp asks before it follows. It speaks up only in requests of
-ours; others over the same session are as before.
+ours; others over the same session are as before. The session of `informer.connect` asks `is_ours` instead, since a trace
+costs each request some 40 calls.
 """
 
 from __future__ import annotations
@@ -42,7 +43,8 @@ def refused(api: Any) -> Iterator[None]:
     Raises:
         RedirectedError: as said.
     """
-    traces = getattr(_session(api), "trace_configs", None)
+    session = _session(api)
+    traces = None if hasattr(type(session), "with_own_connections") else getattr(session, "trace_configs", None)
     # By identity: a new session, such as one made for a new certificate, has none yet.
     if isinstance(traces, list) and not any(trace is _trace() for trace in traces):
         traces.append(_trace())
@@ -51,6 +53,19 @@ def refused(api: Any) -> Iterator[None]:
         yield
     finally:
         _ours.reset(token)
+
+
+def is_ours() -> bool:
+    """True inside `refused`."""
+    return _ours.get()
+
+
+def refuse(response: Any) -> None:
+    """Close an answer that is a redirect, and raise RedirectedError."""
+    if response.status in {301, 302, 303, 307, 308}:
+        location = response.headers.get("Location") or response.headers.get("URI") or ""
+        response.close()  # older versions of aiohttp would leave it to the garbage collector
+        raise RedirectedError(response.status, _origin(str(response.url), location))
 
 
 def require_direct(response: Any) -> None:
@@ -89,10 +104,7 @@ def _trace() -> Any:
 
 async def _refuse(_session: Any, _context: Any, redirect: Any) -> None:
     if _ours.get():
-        response = redirect.response
-        location = response.headers.get("Location") or response.headers.get("URI") or ""
-        response.close()  # older versions of aiohttp would leave it to the garbage collector
-        raise RedirectedError(response.status, _origin(str(response.url), location))
+        refuse(redirect.response)
 
 
 def _origin(here: str, location: str) -> str:

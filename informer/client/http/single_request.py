@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
 from attrs import frozen
 
 from informer.client.http import api_client, credentials, disconnects, transport
+from informer.listerwatcher import timeouts
 
 _log = logging.getLogger("informer.api")
 
@@ -37,7 +38,7 @@ async def request(
     method: str,
     path: str,
     *,
-    timeout: float,  # noqa: ASYNC109 - for the whole answer, and part of the error's text
+    timeout: float | None,  # noqa: ASYNC109 - for the whole answer, and part of the error's text
     body: Mapping[str, Any] | bytes | None = None,
     content_type: str = "application/json",
     query: Mapping[str, str] | None = None,
@@ -49,7 +50,7 @@ async def request(
         api: An `ApiClient` of either client.
         method: Such as `PATCH`.
         path: From the server's root.
-        timeout: Seconds until the answer is complete.
+        timeout: Seconds until the answer is complete; None inside a time limit of the caller.
         body: Sent as JSON; bytes as they are, for which the content type must not be one of JSON.
         content_type: Of the body.
         query: Plain text.
@@ -59,7 +60,7 @@ async def request(
         ApiError: The server refused, or did not answer in time.
     """
     what = f"{method} {path}"
-    with transport.errors_as_api_error(what, timeout):
+    with transport.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
         reply = await exchange(
             api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
         )
@@ -71,7 +72,7 @@ async def exchange(
     method: str,
     path: str,
     *,
-    timeout: float,  # noqa: ASYNC109 - as above
+    timeout: float | None,  # noqa: ASYNC109 - as above
     body: Mapping[str, Any] | bytes | None = None,
     content_type: str = "application/json",
     query: Mapping[str, str] | None = None,
@@ -82,7 +83,7 @@ async def exchange(
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
 
     async def send() -> Reply:
-        async with asyncio.timeout(timeout):
+        async with nullcontext() if timeout is None else asyncio.timeout(timeout):
             response = await api_client.send(
                 api, method, path, query=query or {}, headers=headers, timeout=timeout, body=body, sensitive=sensitive
             )

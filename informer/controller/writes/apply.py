@@ -59,7 +59,7 @@ class Apply:
         shared: bool,
         take_fields_of: Iterable[str] = (),
     ) -> None:
-        self._others = name_set("take_fields_of", take_fields_of)
+        self._others = name_set("take_fields_of", take_fields_of) if take_fields_of else frozenset()
         if shared and self._others:
             raise ValueError(
                 "take_fields_of in a share would remove the other objects' shares. Once all are applied,"
@@ -91,6 +91,11 @@ class Apply:
         self._manager = managed_fields.manager_name(name, run.controller, run.object.key) if shared else name
         self._uid = run.object.uid if self._is_own_object else ""  # of the object that the call is meant for
         self.digest = hash((text, self._adds_owner, self._others))
+
+    def unchanged(self) -> KubeObject | None:
+        """Return the object, if it is known to need no write."""
+        known = self._last() and self._run.find(self._resource, self.key)
+        return known if known and self._is_unchanged(known) else None
 
     async def apply(self) -> KubeObject:
         """Bring the object to the state of the body."""

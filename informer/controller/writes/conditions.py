@@ -37,13 +37,15 @@ def merge_conditions(
     for condition in conditions:
         old = merged.get(condition.type, {})
         status = "Unknown" if condition.status is None else str(condition.status)
-        now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        stays = old.get("status") == status and "lastTransitionTime" in old
         merged[condition.type] = {
             "type": condition.type,
             "status": status,
             "reason": condition.reason,
             "message": (condition.message or "")[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
-            "lastTransitionTime": old.get("lastTransitionTime", now) if old.get("status") == status else now,
+            "lastTransitionTime": old["lastTransitionTime"]
+            if stays
+            else datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
             **({"observedGeneration": generation} if generation else {}),
         }
     return list(merged.values())

@@ -6,10 +6,10 @@ An entry's `fieldsV1` is a tree like the object's: `f:name` is a member of a map
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
+from informer.codec.raw_json import decode_json
 from informer.controller.writes.merge_patch import encode
 from informer.core.errors import ContentNotKeptError
 from informer.core.objects import KubeObject
@@ -31,18 +31,20 @@ def manager_name(*parts: str) -> str:
 
 def is_partial(obj: KubeObject | QuarantinedObject) -> bool:
     """True when what it lacks may exist: its informer has `metadata_only`, or it cannot be read and its content was not kept."""
+    if isinstance(obj, KubeObject):
+        return b"PartialObjectMetadata" in obj.raw and obj.get("kind") == "PartialObjectMetadata"
     try:
-        return (obj if isinstance(obj, KubeObject) else obj.to_dict()).get("kind") == "PartialObjectMetadata"
+        return obj.to_dict().get("kind") == "PartialObjectMetadata"
     except ContentNotKeptError:
         return True
 
 
-def entries(obj: KubeObject) -> list[dict[str, Any]]:
+def entries(obj: KubeObject | Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return all entries; none if the informer leaves them out."""
     return obj["metadata"].get("managedFields") or []
 
 
-def applied(obj: KubeObject) -> dict[str, Any]:
+def applied(obj: KubeObject | Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields that each manager has applied and still holds."""
     return {
         entry.get("manager", ""): entry.get("fieldsV1") or {}
@@ -56,10 +58,11 @@ def fingerprint(obj: KubeObject, manager: str, body: Mapping[str, Any]) -> tuple
 
     The fields alone miss a new value that was applied under the same name, by the run for another object or by another shard.
     """
-    if not entries(obj):
+    tree = obj.to_dict()
+    if not entries(tree):
         return None
-    fields = applied(obj).get(manager)
-    return hash(encode(fields)), hash(encode(fields and _values(fields, obj.to_dict(), body)))
+    fields = applied(tree).get(manager)
+    return hash(encode(fields)), hash(encode(fields and _values(fields, tree, body)))
 
 
 def _values(fields: Mapping[str, Any], value: Any, body: Any) -> Any:
@@ -70,13 +73,13 @@ def _values(fields: Mapping[str, Any], value: Any, body: Any) -> Any:
 
 def child(value: Any, step: str) -> Any:
     """Return the part of a value that one step of `fieldsV1` names; None if it has none."""
-    if step.startswith("f:") and isinstance(value, Mapping):
+    if step.startswith("f:") and isinstance(value, dict):
         return value.get(step[2:])
-    if step.startswith("k:") and isinstance(value, list | tuple):
-        keys = json.loads(step[2:])
+    if step.startswith("k:") and isinstance(value, list):
+        keys = decode_json(step[2:].encode())
         for item in value:
             # A body may leave out a key that has a default, such as the protocol of a port.
-            if isinstance(item, Mapping) and all(item.get(name, key) == key for name, key in keys.items()):
+            if isinstance(item, dict) and all(item.get(name, key) == key for name, key in keys.items()):
                 return item
     return None
 

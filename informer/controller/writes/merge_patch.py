@@ -15,8 +15,10 @@ def encode(value: Any) -> bytes:
 
 def holds(found: Any, patch: Any) -> bool:
     """True when a merge patch (RFC 7386) would change nothing."""
-    if isinstance(patch, Mapping):
-        return isinstance(found, Mapping) and all(
+    if isinstance(patch, str):
+        return bool(found == patch)
+    if isinstance(patch, dict):
+        return isinstance(found, dict) and all(
             name not in found if value is None else name in found and holds(found[name], value)
             for name, value in patch.items()
         )

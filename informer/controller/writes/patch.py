@@ -31,17 +31,37 @@ class Patcher:
         self._object = run.object
         self._lock = asyncio.Lock()  # concurrent patches of one run would conflict with each other
 
+    def has_status(self, status: Mapping[str, Any], conditions: Sequence[Condition], *, replace: bool) -> bool:
+        """True when the object is known to need no such patch."""
+        before = self._object.get("status") if isinstance(self._object, KubeObject) else None
+        if not isinstance(before, dict) or not holds(
+            before, self._status_patch(before, status, conditions, replace=replace)
+        ):
+            return False
+        self._run.history.last((self._run.resource, self._object.key, self._status_digest(status, conditions)))
+        return True
+
+    def _status_digest(self, status: Mapping[str, Any], conditions: Sequence[Condition]) -> int:
+        return hash((encode(status), self._run.object.metadata.generation, *conditions))
+
+    def _status_patch(
+        self, before: Mapping[str, Any], status: Mapping[str, Any], conditions: Sequence[Condition], *, replace: bool
+    ) -> dict[str, Any]:
+        patch = (
+            {name: replacing(before.get(name), value) for name, value in status.items()} if replace else dict(status)
+        )
+        if conditions:
+            generation = self._run.object.metadata.generation  # nothing was done yet for a newer one
+            patch["conditions"] = merge_conditions(before.get("conditions") or [], conditions, generation)
+        return patch
+
     async def patch_status(self, status: Mapping[str, Any], conditions: Sequence[Condition], *, replace: bool) -> None:
         """Patch the status. It carries the version, because the server ignores a uid there."""
-        generation = self._run.object.metadata.generation  # nothing was done yet for a newer one
-        digest = hash((encode(status), generation, *conditions))
+        digest = self._status_digest(status, conditions)
 
         async def attempt(exact: bool) -> KubeObject:
             before = self._object.to_dict().get("status")
-            before = before if isinstance(before, dict) else {}
-            patch = {name: replacing(before.get(name), value) if replace else value for name, value in status.items()}
-            if conditions:
-                patch["conditions"] = merge_conditions(before.get("conditions") or [], conditions, generation)
+            patch = self._status_patch(before if isinstance(before, dict) else {}, status, conditions, replace=replace)
             return await self._send(
                 {"status": patch}, digest, subresource="/status", exact=exact or replace or bool(conditions)
             )

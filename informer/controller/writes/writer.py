@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -116,6 +115,7 @@ class Writer:
     kind_of: KindLookup
     events: EventRecorder
     blocking_refused: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
+    _caches: dict[Resource, tuple[Sequence[SharedInformer[Any]], list[SharedInformer[Any]]]] = Factory(dict)
     _warned: set[object] = Factory(set)
 
     def warn_once(self, text: str, same_as: object = None) -> None:
@@ -134,18 +134,23 @@ class Writer:
 
     def caches(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers of a resource."""
-        return [informer for informer in self.informers() if informer.resource == resource]
+        every, known = self.informers(), self._caches.get(resource)
+        if known is None or known[0] != every:
+            known = self._caches[resource] = every, [informer for informer in every if informer.resource == resource]
+        return known[1]
 
     def find(self, resource: Resource, key: str) -> KubeObject | None:
         """Return the newest state of an object in the caches; None if none of them has it."""
         newest = None
         for informer in self.caches(resource):
-            with suppress(InformerError):  # it does not have it, or cannot read it
+            try:
                 found = informer.stored.get(key)
-                if isinstance(found, KubeObject) and (
-                    not newest or is_older(newest.resource_version, found.resource_version)
-                ):
-                    newest = found
+            except InformerError:  # it does not have it, or cannot read it
+                continue
+            if isinstance(found, KubeObject) and (
+                newest is None or is_older(newest.resource_version, found.resource_version)
+            ):
+                newest = found
         return newest
 
     async def read(self, resource: Resource, key: str) -> KubeObject | None:
@@ -173,11 +178,11 @@ class Writer:
         content_type: str = "application/merge-patch+json",
         query: Mapping[str, str] | None = None,
     ) -> bytes:
-        """Send one write, if this process may still write.
+        """Send one write, if this process may still write. `RunWriter.perform` limits its time.
 
         Raises:
             NotLeaderError: The lease is lost, or may be.
-            ApiError: The server refused, or did not answer in time.
+            ApiError: The server refused, or did not answer.
         """
         self.leadership.check()
         try:
@@ -188,7 +193,7 @@ class Writer:
                 body=body,
                 content_type=content_type,
                 query={"fieldManager": self.name, **(query or {})},
-                timeout=timeouts.ONE_OBJECT,
+                timeout=None,  # each layer below would set a timer of its own
                 sensitive=resource.sensitive,
             )
         except ApiError as error:

@@ -61,7 +61,7 @@ class Server:
         if asked.path == "/moved":
             return web.Response(status=302, headers={"Location": "/"})
         if "watch" not in asked.query:
-            return web.json_response({"items": [], "body": await asked.text()})
+            return web.json_response({"items": [], "body": await asked.text(), "url": asked.raw_path})
         response = web.StreamResponse()
         await response.prepare(asked)
         while name := await self.events.get():
@@ -325,9 +325,34 @@ async def test_netrc_and_redirects(server: Server, path: Path) -> None:
     path.with_name(".netrc").write_text("machine 127.0.0.1 login a password b\ndefault login a password b")
     for user in ({"token": "t"}, {}):
         async with connect(write(path, server.url, me=user)) as api:
-            with pytest.raises(ApiError, match="redirected"):
-                await request(api, "GET", "/moved", timeout=5)
-    assert server.tokens == ["t", ""]
+            for method, timeout in (("GET", 5), ("PATCH", None)):
+                with pytest.raises(ApiError, match="redirected"):
+                    await request(api, method, "/moved", timeout=timeout, body={} if method == "PATCH" else None)
+            # The program's own request is followed.
+            await api.call_api("/moved", "GET", auth_settings=["BearerToken"], response_types_map={})
+    assert server.tokens == ["t"] * 4 + [""] * 4
+
+
+@pytest.mark.parametrize("own_token", [False, True])
+@pytest.mark.parametrize(
+    ("body", "content_type"),
+    [({"a": ["é", None]}, "application/merge-patch+json"), (b"a: 1", "application/apply-patch+yaml; charset=utf-8")],
+)
+async def test_the_short_way_of_writes(
+    server: Server, path: Path, body: Any, content_type: str, own_token: bool
+) -> None:
+    """When a write bypasses the client's conversions, it should be the same request, with all that the program has set."""
+    async with connect(write(path, server.url, me={"token": "t", "as": "zoë"})) as api:
+        api.set_default_header("X-Team", "shop")
+        api.cookie = "a=b"
+        if own_token:
+            api.configuration.refresh_api_key_hook = None
+            api.configuration.api_key["BearerToken"] = "Bearer own"
+        options = {"body": body, "content_type": content_type, "query": {"fieldManager": "a/b é&"}}
+        long, short = [await request(api, "PATCH", "/a%20b", timeout=timeout, **options) for timeout in (5, None)]
+    assert long == short
+    assert sorted(server.headers[0].items()) == sorted(server.headers[1].items())
+    assert server.tokens == ["own" if own_token else "t"] * 2
 
 
 async def test_new_certificates(server: Server, path: Path, authority: Authority) -> None:

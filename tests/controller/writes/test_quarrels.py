@@ -68,6 +68,34 @@ async def test_changes_of_other_fields(server, caplog, cache):
     assert (server.objects(CONFIG_MAPS)[0]["data"], caplog.text) == ({"a": "b"}, "")
 
 
+async def test_waiting_in_a_loop(server):
+    """When a run repeats a needless write until its object has changed, it should let the cache go on meanwhile."""
+    rounds = []
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map())
+        server.patch(CONFIG_MAPS, "c", {"data": {"done": "1"}}, namespace="shop")
+        while "done" not in (await context.apply(CONFIG_MAPS, config_map()))["data"] and len(rounds) < 10_000:
+            rounds.append(1)
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(1)
+    assert 0 < len(rounds) < 10_000
+
+
+async def test_writes_at_once(server):
+    """When a write is under way, a call that only seems needless should still come after it."""
+
+    async def reconcile(obj, context):
+        if "status" not in obj:
+            await context.patch_status({"phase": "Done"})
+            await asyncio.gather(context.patch_status({"phase": "Working"}), context.patch_status({"phase": "Done"}))
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(1)
+    assert server.objects(WEBSITES)[0]["status"] == {"phase": "Done"}
+
+
 async def test_string_data(server):
     """When a key of stringData is changed by a person, it should be put back."""
     server.add_resource(SECRETS)
