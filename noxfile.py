@@ -180,18 +180,20 @@ def bench(session: nox.Session) -> None:
     """What an informer costs, beside its peers: `-- --help` names the parts, `-- --out docs` is for the page's own figures.
 
     client-go joins in where INFORMER_BENCH_CLIENT_GO names the program built from tests/bench/client-go.
-    A whole run ends with models and drains; `-- models` and `-- drain` run only those, and `-- diagnosis` only `scan --error`.
+    A whole run ends with models, drains and operators; `-- models`, `-- drain` and `-- operators` run only those, and
+    `-- diagnosis` only `scan --error`.
     """
-    _install(session, "tests")
+    _install(session, "tests", "peers")
     with contextlib.suppress(nox.command.CommandFailed):  # a peer; the row is left out without it
         session.install("--group=clients", f"--constraint={NEWEST}")
-    if session.posargs[:1] in (["drain"], ["models"], ["diagnosis"]):
+    if session.posargs[:1] in (["drain"], ["models"], ["diagnosis"], ["operators"]):
         session.run("python", "-m", f"tests.bench.{session.posargs[0]}", *session.posargs[1:])
         return
     session.run("python", "-m", "tests.bench", *session.posargs)
     if not session.posargs or (len(session.posargs) == 2 and session.posargs[0] == "--out"):
         session.run("python", "-m", "tests.bench.models", *session.posargs)
         session.run("python", "-m", "tests.bench.drain", "--if-possible", *session.posargs)
+        session.run("python", "-m", "tests.bench.operators", "--if-possible", *session.posargs)
 
 
 @nox.session

@@ -1,0 +1,76 @@
+"""Time, CPU, memory and requests of both operators: for new objects, and after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from informer import InformerFactory, KubeObject
+from tests.bench.operators.scene import WEBSITES, Operator, create_websites, new_server, requests, running
+from tests.real.clusters import Cluster, wait_until
+
+PROGRAMS = {"with_informer": "this", "with_kopf": "kopf"}
+
+
+async def _cost(
+    cluster: Cluster, program: str, objects: int, done: Callable[[Operator], Awaitable[object]]
+) -> dict[str, float]:
+    before, began = await requests(cluster), time.monotonic()
+    async with running(cluster, program, objects) as operator:
+        await done(operator)
+        seconds = time.monotonic() - began
+        await operator.rests()
+        return {
+            "seconds": round(seconds, 1),
+            "cpu_seconds": round(operator.cpu_seconds, 2),
+            "megabytes": round(operator.peak_megabytes),
+            "requests": await requests(cluster) - before,
+            "load": round(os.getloadavg()[0], 1),
+        }
+
+
+async def measure(program: str, objects: int) -> dict[str, Any]:
+    """Measure one program on a server of its own."""
+    ready, all_ready = set(), asyncio.Event()
+
+    def see(_old: KubeObject, website: KubeObject) -> None:
+        if any(one["status"] == "True" for one in website.get("status", {}).get("conditions", ())):
+            ready.add(website.name)
+        if len(ready) == objects:
+            all_ready.set()
+
+    async def until_ready(operator: Operator) -> None:
+        await operator.handled_all()
+        await all_ready.wait()
+
+    async def is_empty() -> bool:
+        return not (await cluster.request("GET", WEBSITES.path("default")))["items"]
+
+    async with new_server() as cluster:
+        await create_websites(cluster, range(objects, objects + 1))
+        async with running(cluster, program, 1) as operator:  # writes the bytecode
+            await operator.handled_all()
+            await cluster.delete(WEBSITES, f"site-{objects}", namespace="default")
+            await wait_until(is_empty)
+        await create_websites(cluster, range(objects))
+        async with InformerFactory(cluster.client) as factory:
+            factory.informer(WEBSITES).add_handler(on_update=see)
+            await factory.wait_for_sync(timeout=120)
+            new = await _cost(cluster, program, objects, until_ready)
+        return {"new": new, "restart": await _cost(cluster, program, objects, Operator.handled_all)}
+
+
+def table(results: dict[str, dict[str, Any]]) -> list[str]:
+    lines = ["| this / kopf | seconds | CPU seconds | × kopf's CPU | peak memory, MB | requests |"]
+    lines += ["| --- | --: | --: | --: | --: | --: |"]
+    for objects, both in sorted(results.items(), key=lambda item: int(item[0])):
+        for phase, name in (("new", "{:,} new objects, until all are Ready"), ("restart", "a restart with {:,}")):
+            ours, kopf = (both[program][phase] for program in PROGRAMS)
+            cells = [f"{ours[key]:,.1f} / {kopf[key]:,.1f}" for key in ("seconds", "cpu_seconds")]
+            cells += [f"{ours['cpu_seconds'] / kopf['cpu_seconds']:.2f}"]
+            cells += [f"{ours[key]:,} / {kopf[key]:,}" for key in ("megabytes", "requests")]
+            lines += [f"| {name.format(int(objects))} | {' | '.join(cells)} |"]
+    return lines
