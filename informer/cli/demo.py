@@ -28,11 +28,10 @@ if TYPE_CHECKING:
 NODEPOOLS = Resource("example.com", "v1", "nodepools", kind="NodePool")
 _SECONDS = 10.0  # for anything that is expected to happen
 _NEXT = """\
-Try it on your cluster (read-only):
-  python -m informer scan nodes -A --check quantity:status.capacity.memory
-In your program, with an attrs class whose spec has `node_drain_timeout: timedelta`:
+In your program, with an attrs class whose spec has `node_drain_timeout: timedelta` (see docs/tutorial.md):
   pools = factory.informer(NODEPOOLS, model=NodePool)
-The tutorial is docs/tutorial.md."""
+If any controller in your cluster has stopped on such an object, this names it (read-only):
+  kubectl logs deploy/NAME | kube-informer scan --error -"""
 
 
 @frozen

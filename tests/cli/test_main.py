@@ -141,6 +141,7 @@ def test_the_demo(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture
     assert out.count("  ok: ") == 5
     assert 'ERROR NodePool shop/pool-30 cannot be read and is withheld: spec.nodeDrainTimeout is "1"' in out
     assert re.search(r"^    To fix it.*kubectl patch .*pool-30.*$", out, re.MULTILINE)
+    assert out.endswith("| kube-informer scan --error -\n")
 
 
 def test_a_demo_that_fails(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import re
 import shlex
 import subprocess
 from pathlib import Path
@@ -15,6 +16,7 @@ import yaml
 
 from informer import Resource
 from informer.cli.main import main
+from tests.docs.pages import blocks
 from tests.processes import finished
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, shared_files, wait_until
 
@@ -104,9 +106,9 @@ async def test_public_reports(core: Cluster, scan: Any, name: str) -> None:
     assert (await scan(check["resource"], *check["arguments"], "--print-rules"))["policy"]
 
     if case["right_value"] is None:  # the CRD wants a date and the program a time
-        await core.patch(
-            resource, "bad", {"spec": {case["bad_field"].removeprefix("spec."): None}}, namespace=namespace
-        )
+        (remove,) = [block for block in blocks("on-call", "sh") if '"remove"' in block]
+        names = {"NS": namespace or "default", "RESOURCE": str(resource), "NAME": "bad", "FIELD": case["bad_field"][5:]}
+        await core.shell(re.sub("|".join(names), lambda name: names[name[0]], remove))
     else:
         (command,) = found["bad"][0]["commands"]
         await core.shell(assignments(command, case["right_value"]))
