@@ -1,42 +1,84 @@
-"""An operator of NodePools that goes on when one of them cannot be read, and still cleans up after that one when it is deleted.
+"""An operator that retires the nodes of a NodePool that is scaled to zero, within the two timeouts of that pool.
 
-* The checks say what it must be able to read: a bad pool is withheld, and every other one is served.
-* A pool that cannot be read is never taken for a deleted one: its machines stay.
-* Once it is deleted, its finalizer runs. That needs only what no bad field can spoil: name, uid and finalizers.
+A pool whose timeouts cannot be read is withheld. Its nodes stay as they are until the command in the log is run, and the other
+pools go on. Besides the rights of a drain, it needs `list` and `watch` on pools, and `delete` on nodes.
 """
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime, timedelta
 
-from informer import KubeObject, QuarantinedObject, Resource, checks
+from attrs import frozen
+
+from eviction import Deadline, Drainer, Requeue
+from informer import Metadata, NotFoundError, QuarantinedError, Resource
 from informer.controller import Context, Manager
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
-CHECKS = [checks.duration("spec.nodeDrainTimeout"), checks.duration("spec.nodeVolumeDetachTimeout")]
+NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)
+POOL = "hypershift.openshift.io/nodePool"
+SINCE = "example.test/retiring-since"
 
 
-class Cloud(Protocol):
-    """Where the machines are. Both calls may be repeated."""
+@frozen
+class Spec:
+    """The fields of a pool that must be readable. A timeout of zero is no limit."""
 
-    async def ensure(self, pool_uid: str, replicas: int, drain_timeout: str | None) -> None:
-        """Bring the machines of a pool to this number."""
-
-    async def release(self, pool_uid: str) -> None:
-        """Remove the machines of a pool."""
+    replicas: int | None = None
+    node_drain_timeout: timedelta = timedelta(0)
+    node_volume_detach_timeout: timedelta = timedelta(0)
 
 
-async def run(manager: Manager, cloud: Cloud) -> None:
-    """Until SIGTERM: `asyncio.run(run(Manager("nodepools", leader_election=True), cloud))`."""
+@frozen
+class NodePool:
+    """A pool. Its nodes have its name in a label."""
 
-    async def reconcile(pool: KubeObject, _context: Context) -> None:
-        spec = pool["spec"]
-        await cloud.ensure(pool.uid, spec.get("replicas", 0), spec.get("nodeDrainTimeout"))
+    metadata: Metadata
+    spec: Spec
 
-    async def release(pool: KubeObject | QuarantinedObject, _context: Context) -> None:
-        await cloud.release(pool.uid)
+
+@frozen
+class Node:
+    """A node."""
+
+    metadata: Metadata
+
+
+async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]) -> None:
+    """Serve the pools of a namespace until SIGTERM. `switch_off` gets the name of a node, and may get it twice."""
+
+    async def reconcile(node: Node, context: Context) -> Requeue | None:
+        name, since = node.metadata.name, node.metadata.annotations.get(SINCE)
+        try:
+            spec = pools.lister.get(node.metadata.labels[POOL], namespace=namespace).spec
+        except (NotFoundError, QuarantinedError):
+            return None  # the pool's next change brings the node back
+        if spec.replicas != 0:
+            if since:  # scaled up again
+                drainer.forget(name)
+                await context.patch({"metadata": {"annotations": {SINCE: None}}, "spec": {"unschedulable": None}})
+            return None
+        if not since:  # stored, so that a restart does not move the deadline
+            since = datetime.now(UTC).isoformat()
+            await context.patch({"metadata": {"annotations": {SINCE: since}}})
+        deadline = Deadline.since(datetime.fromisoformat(since), spec.node_drain_timeout)
+        progress = await drainer.step(name, deadline=deadline, volume_timeout=spec.node_volume_detach_timeout)
+        await context.patch({"metadata": {"annotations": {"example.test/drain": progress.message}}})
+        if not (progress.done or progress.timed_out):
+            return progress.requeue
+        context.event("Retired", progress.message, warning=progress.timed_out)
+        context.check_leader()
+        await switch_off(name)
+        await context.delete(NODES, name)
+        return None
+
+    def nodes_of(pool: NodePool) -> list[str]:
+        return [node.metadata.name for node in nodes.lister.list(label_selector=f"{POOL}={pool.metadata.name}")]
 
     async with manager:
-        pools = manager.factory.informer(NODEPOOLS, checks=CHECKS)
-        manager.controller(pools, reconcile).finalizer("example.test/machines", release)
+        pools = manager.factory.informer(NODEPOOLS, model=NodePool, namespace=namespace)
+        nodes = manager.factory.informer(NODES, model=Node, label_selector=POOL)
+        controller = manager.controller(nodes, reconcile).watches(pools, nodes_of)
+        drainer = Drainer(manager.factory, wake=controller.add, force=True, delete_emptydir_data=True)
         await manager.run()

@@ -34,6 +34,7 @@ class NodeProgress:
         requeue: When to call `Drainer.step` again, unless `wake` comes first. Not part of equality.
         volumes: The volumes that are still attached once the pods are gone. If it is `done`, they are no longer waited for.
         detaching: The pods are gone, and only volumes are waited for.
+        timed_out: It has failed because time is up.
     """
 
     node: str
@@ -48,12 +49,14 @@ class NodeProgress:
     requeue: Requeue = field(default=Requeue.DONE, eq=False)
     volumes: tuple[str, ...] = ()
     detaching: bool = False
+    timed_out: bool = field(default=False, eq=False)
 
     def __getstate__(self) -> Mapping[str, object]:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        for name, value in {"volumes": (), "detaching": False, **state}.items():  # earlier releases had neither
+        later = {"volumes": (), "detaching": False, "timed_out": False}  # than the first pickles
+        for name, value in {**later, **state}.items():
             object.__setattr__(self, name, value)
 
     @property
@@ -99,7 +102,7 @@ def timed_out(progress: NodeProgress) -> NodeProgress:
     if progress.detaching:
         return drained(progress)
     problem = "; ".join(filter(None, ("time is up", progress.problem)))
-    return evolve(progress, failed=True, problem=problem, requeue=Requeue.DONE)
+    return evolve(progress, failed=True, timed_out=True, problem=problem, requeue=Requeue.DONE)
 
 
 @frozen

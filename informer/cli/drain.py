@@ -135,6 +135,7 @@ def _document(state: NodeProgress) -> dict[str, object]:
         "name": state.node,
         "drained": state.done,
         "failed": state.failed,
+        "timedOut": state.timed_out,
         "dryRun": state.dry_run,
         "problem": state.problem,
         "blocked": {pod: with_flags(why) for pod, why in state.blocked.items()},

@@ -19,8 +19,8 @@ from prometheus_client import CollectorRegistry
 
 from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from informer.testing import FakeApiServer, StatusError, faults, match
-from informer.testing.eviction import BUDGETS, PODS
+from informer.testing import FakeApiServer, faults, match
+from informer.testing.eviction import BUDGETS, NODES, PODS
 from tests.eviction.drains.simulation import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
@@ -63,118 +63,84 @@ def pool(server: FakeApiServer, name: str, timeout: str = "10m", **metadata: Any
     return str(made["metadata"]["uid"])
 
 
-def finalizers(server: FakeApiServer, name: str) -> list[str] | None:
-    try:
-        found: list[str] = server.get(NODEPOOLS, name, namespace="clusters")["metadata"].get("finalizers", [])
-    except StatusError:
-        return None
-    return found
-
-
 # ---------------------------------------------------------------------- nodepools.py
+
+
+@contextlib.asynccontextmanager
+async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, float]]]:
+    """The operator, a pool with this spec, and its node n0. Yields the server, and when each machine was switched off."""
+    program, off = example("nodepools"), dict[str, float]()
+
+    async def switch_off(node: str) -> None:
+        off.setdefault(node, server.elapsed)
+
+    async with Simulation() as server, server.api_client() as api:
+        server.add_resource(NODEPOOLS)
+        server.create(NODEPOOLS, {"metadata": {"name": "a", "namespace": "clusters"}, "spec": spec})
+        server.nodes(2)
+        server.patch(program.NODES, "n0", {"metadata": {"labels": {program.POOL: "a"}}})
+        options = InformerOptions(registry=CollectorRegistry())
+        manager = Manager("nodepools", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        async with running(program.run(manager, "clusters", switch_off)):
+            yield server, off
+
+
+@pytest.mark.parametrize(("limit", "seconds"), [("20s", 20.5), ("0", 200.75)])
+async def test_a_volume_that_is_slow(limit: str, seconds: float, caplog: pytest.LogCaptureFixture) -> None:
+    """When a volume takes longer than the pods may, the machine should stay on for as long as the pool allows for volumes."""
+    async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout=limit) as (server, off):
+        server.pod("n0", detaches_after=200)
+        await asyncio.sleep(300)
+        assert [node["metadata"]["name"] for node in server.objects(NODES)] == ["n1"]
+    assert list(off) == ["n0"]
+    assert seconds <= off["n0"] <= seconds * 1.1
+    assert [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR] == []
+
+
+async def test_a_pool_that_is_scaled_up_again() -> None:
+    """When a pool needs its node again before that is drained, the node should be uncordoned and stay."""
+    async with retiring(replicas=0) as (server, off):
+        server.budget("web", 0)
+        server.pod("n0")
+        await asyncio.sleep(10)
+        assert server.cordoned("n0")
+        server.patch(NODEPOOLS, "a", {"spec": {"replicas": 1}}, namespace="clusters")
+        await asyncio.sleep(10)
+        server.budget("web", 1)
+        await asyncio.sleep(100)
+        assert (server.cordoned("n0"), server.evicted, off) == (False, [], {})
+
+
+async def test_a_pool_that_turns_unreadable() -> None:
+    """When a pool cannot be read any more during a drain, nothing more should be evicted until it is fixed."""
+    async with retiring(replicas=0) as (server, off):
+        server.budget("web", 0)
+        server.pod("n0")
+        await asyncio.sleep(10)
+        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
+        await asyncio.sleep(1)
+        server.budget("web", 1)
+        await asyncio.sleep(100)
+        assert (server.evicted, off) == ([], {})
+        server.patch(NODEPOOLS, "a", {"spec": {"nodeDrainTimeout": "1h"}}, namespace="clusters")
+        await asyncio.sleep(2)
+        assert (len(server.evicted), list(off)) == (1, ["n0"])
+
+
+# ---------------------------------------------------------------------- collector.py
 
 
 @define
 class Machines:
-    """A cloud in memory, for both examples that have one."""
+    """A cloud in memory."""
 
-    pools: dict[str, tuple[int, str | None]] = field(factory=dict)
-    released: list[str] = field(factory=list)
     left: list[Any] = field(factory=list)
-    failures: int = 0
-    hangs: str = ""
-
-    async def ensure(self, pool_uid: str, replicas: int, drain_timeout: str | None) -> None:
-        if pool_uid == self.hangs:
-            await asyncio.Event().wait()
-        if self.failures:
-            self.failures -= 1
-            raise ConnectionError("the cloud is away")
-        self.pools[pool_uid] = (replicas, drain_timeout)
-
-    async def release(self, pool_uid: str) -> None:
-        self.pools.pop(pool_uid, None)
-        self.released.append(pool_uid)
 
     async def machines(self) -> list[Any]:
         return list(self.left)
 
     async def remove(self, machine: Any) -> None:
         self.left.remove(machine)
-
-
-async def operator(api: Any, cloud: Machines) -> None:
-    await example("nodepools").run(Manager("nodepools", api=api, leader_election=False, port=None), cloud)
-
-
-async def test_a_bad_pool_from_the_start(server: FakeApiServer) -> None:
-    """When a pool cannot be read, the operator should serve all others, leave this one alone, and take it in once mended."""
-    cloud = Machines()
-    good = [pool(server, f"pool-{number}") for number in range(5)]
-    bad = pool(server, "bad", "1")
-    async with server.api_client() as api, running(operator(api, cloud)):
-        await asyncio.sleep(10)
-        assert cloud.pools == dict.fromkeys(good, (3, "10m"))
-        assert finalizers(server, "bad") == []
-        server.patch(NODEPOOLS, "bad", {"spec": {"nodeDrainTimeout": "1h"}}, namespace="clusters")
-        await asyncio.sleep(10)
-        assert cloud.pools[bad] == (3, "1h")
-    assert cloud.released == []
-
-
-async def test_a_bad_pool_that_terminates(server: FakeApiServer) -> None:
-    """When a pool turns bad and is then deleted, its finalizer should run without reading the bad field; others' stay."""
-    cloud = Machines()
-    uid = pool(server, "pool-a", finalizers=["example.test/other"])
-    async with server.api_client() as api, running(operator(api, cloud)):
-        await asyncio.sleep(10)
-        assert finalizers(server, "pool-a") == ["example.test/other", "example.test/machines"]
-        server.patch(NODEPOOLS, "pool-a", {"spec": {"nodeDrainTimeout": "1"}}, namespace="clusters")
-        await asyncio.sleep(10)
-        assert (cloud.released, set(cloud.pools)) == ([], {uid}), "unreadable is not deleted"
-        server.delete(NODEPOOLS, "pool-a", namespace="clusters")
-        await asyncio.sleep(10)
-        assert cloud.released == [uid]
-        assert finalizers(server, "pool-a") == ["example.test/other"]
-
-
-@pytest.mark.parametrize("duration", ["10m", "1"], ids=["readable", "bad"])
-async def test_a_pool_that_terminated_while_the_operator_was_away(server: FakeApiServer, duration: str) -> None:
-    """When a pool is terminating as the operator starts, readable or not, it should be let go."""
-    cloud = Machines()
-    uid = pool(server, "pool-a", duration, finalizers=["example.test/machines"])
-    server.delete(NODEPOOLS, "pool-a", namespace="clusters")
-    async with server.api_client() as api, running(operator(api, cloud)):
-        await asyncio.sleep(10)
-    assert cloud.released == [uid]
-    assert finalizers(server, "pool-a") is None
-
-
-async def test_a_cloud_that_fails(server: FakeApiServer) -> None:
-    """When reconciling one pool fails, it should be tried again, and the operator live on."""
-    cloud = Machines(failures=2)
-    uid = pool(server, "pool-a")
-    async with server.api_client() as api, running(operator(api, cloud)):
-        await asyncio.sleep(100)
-    assert cloud.pools == {uid: (3, "10m")}
-
-
-async def test_a_cloud_that_hangs(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a call for one pool never returns, it should be given up and tried again, and all others be served."""
-    first = pool(server, "pool-a")
-    cloud = Machines(hangs=first)
-    async with server.api_client() as api, running(operator(api, cloud)):
-        await asyncio.sleep(10)
-        second = pool(server, "pool-b")
-        await asyncio.sleep(120)
-        assert set(cloud.pools) == {second}
-        assert "it took longer than 120 s and was cancelled" in caplog.text
-        cloud.hangs = ""
-        await asyncio.sleep(130)
-    assert set(cloud.pools) == {first, second}
-
-
-# ---------------------------------------------------------------------- collector.py
 
 
 @pytest.fixture(scope="module")

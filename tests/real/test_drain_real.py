@@ -32,7 +32,7 @@ async def pool(core: Cluster) -> Pool:
     return Pool(core, await core.namespace())
 
 
-async def account(cluster: Cluster, *, without: str = "") -> Any:
+async def account(cluster: Cluster, *more: dict[str, Any], without: str = "") -> Any:
     """A client with the rights that the page names, except the rows of some resources."""
     rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["Rights"]]
     rules = [
@@ -40,7 +40,7 @@ async def account(cluster: Cluster, *, without: str = "") -> Any:
         for row in rows
         if not {*without.split()} & {*row[1]}
     ]
-    return await cluster.api_client(kubeconfig=await cluster.account(*rules))
+    return await cluster.api_client(kubeconfig=await cluster.account(*rules, *more))
 
 
 def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
