@@ -8,7 +8,6 @@ from typing import Any, Final, Literal, Self, TypeAlias
 from attrs import define
 
 from eviction.pods import FINISHED, PodRef, identity, read
-from eviction.refusal import Refusal, RefusalKind
 
 MIN_GAP: Final = 1.0
 """Seconds between a refusal and the attempt that a change of its budget allows."""
@@ -63,14 +62,6 @@ class Budget:
             needs_all=headroom == 0 and desired >= expected > 0,
             healthy=healthy,
         )
-
-    def learn(self, refusal: Refusal | None) -> None:
-        """Correct the status by the answer to an eviction that was sent after it arrived."""
-        if refusal is None:
-            # An eviction that the status did not allow proves it wrong: from now on it says nothing.
-            self.headroom = self.headroom - 1 if self.headroom else None
-        elif refusal.kind is RefusalKind.BUDGET:
-            self.headroom = 0
 
     def selects(self, pod: PodRef) -> bool | None:
         """Return whether it selects the pod; None if that cannot be told."""

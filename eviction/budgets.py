@@ -271,7 +271,8 @@ class BudgetIndex:
 
     def release_finished(self, key: Hashable, pods: Iterable[PodRef], /) -> None:
         """Release the key if a pod that it waits for has finished since. No budget protects such a pod."""
-        finished = [pod for pod in pods if pod.phase in FINISHED]
+        if not (finished := [pod for pod in pods if pod.phase in FINISHED]):
+            return
         with self._lock:
             waited_for = {pod for place in self._places.get(key, ()) for pod in self._waiters[place][key].pods}
             freed = [pod for pod in finished if self._refused_at.pop(pod.uid, None) is not None or pod in waited_for]
@@ -306,10 +307,18 @@ class BudgetIndex:
             budget = budgets[0]
             if refusal is None or refusal.kind not in UNANSWERED:
                 budget.probed_at = now
-            if budget.mark <= since:
-                budget.learn(refusal)
-                if refusal is not None and refusal.kind is RefusalKind.BUDGET:
-                    budget.confirmed_at = now
+            if budget.mark > since:
+                return
+            if refusal is not None:
+                if refusal.kind is RefusalKind.BUDGET:
+                    budget.headroom, budget.confirmed_at = 0, now
+                return
+            # An eviction that the status did not allow proves it wrong: from now on it says nothing, and holds no key.
+            freed = list(self._waiters.get((budget.namespace, budget.name), ())) if budget.headroom == 0 else []
+            budget.headroom = budget.headroom - 1 if budget.headroom else None
+            for key in freed:
+                self._forget(key)
+        self._release(freed)
 
     # ------------------------------------------------------------------ under the lock
 

@@ -196,7 +196,7 @@ class Drainer:
 
     async def _step(self, drain: _Drain, deadline: Deadline, volume_limit: float | None) -> NodeProgress:
         state, reader = drain.state, drain.reader
-        if end := await self._read_if_due(reader, deadline):
+        if end := await self._read_if_due(reader, deadline, volume_limit or self._volume_limit):
             self.forget(state.name)
             return end
         error, due = reader.failures.last, math.inf
@@ -242,7 +242,7 @@ class Drainer:
     def _read_due(self, reader: NodeReader) -> float:
         return reader.due(watched=self._watched(), nodes=len(self._drains))
 
-    async def _read_if_due(self, reader: NodeReader, deadline: Deadline) -> NodeProgress | None:
+    async def _read_if_due(self, reader: NodeReader, deadline: Deadline, volume_limit: float) -> NodeProgress | None:
         with suppress(TimeoutError):
             # After the deadline the node is still read: it may have been drained in time.
             async with asyncio.timeout(deadline.remaining() or None):
@@ -252,7 +252,11 @@ class Drainer:
                     if reader.state.node is None:
                         self._evictor.turns.expect(reader.state)
                     async with self._slots:
-                        return await reader.read(watched=self._watched(), may_cordon=not deadline.expired)
+                        if end := await reader.read(watched=self._watched(), may_cordon=not deadline.expired):
+                            return end
+                    if reader.emptied_at is not None:
+                        self._evictor.forget(reader.state)
+                    await reader.read_volumes(min(max(volume_limit, PATIENCE_SECONDS), _STEP_SECONDS))
         return None
 
     def _watched(self) -> bool:

@@ -130,8 +130,11 @@ class Evictor:
             self._metrics.passed(place, blocked=refusal is not None)
         if queue and queue.uncounted.pop(name, None) is not None and refusal is None:
             queue.uncounted[name] = now + _COUNTED_SECONDS
-        if budget and (refusal or not budget.headroom):
-            budget.learn(refusal)  # without effect if a newer status has replaced it
+        # The answer proves a status wrong. This has no effect if a newer status has replaced it meanwhile.
+        if budget and refusal and pod.held_by_budget:
+            budget.headroom = 0 if refusal.kind is RefusalKind.BUDGET else None
+        elif budget and not refusal and not budget.headroom:
+            budget.headroom = None
         self._pace(state, pod, refusal, place, queue)
 
     def _pace(

@@ -75,7 +75,7 @@ class NodeReader:
         was_stale = self.stale
         self.stale, self.detached, self._watched = False, False, watched
         try:
-            end = await self._read(may_cordon=may_cordon)
+            return await self._read(may_cordon=may_cordon)
         except ApiError as error:
             if cluster.is_missing(self.state.name, error):
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
@@ -86,9 +86,6 @@ class NodeReader:
             raise
         finally:
             self._read_at = _now()
-        if end is None and self.emptied_at is not None and self.state.node is not None:
-            await self._read_volumes(self.state.node)
-        return end
 
     async def _read(self, *, may_cordon: bool) -> NodeProgress | None:
         state = self.state
@@ -114,23 +111,30 @@ class NodeReader:
             self.emptied_at = _now()
         return None
 
-    async def _read_volumes(self, node: cluster.Node) -> None:
-        if self.volumes is None:
-            self.detached = True
+    async def read_volumes(self, seconds: float) -> None:
+        """Find what is still attached, if the last read has found no pod that has to go."""
+        node = self.state.node
+        if node is None or self.emptied_at is None or self.failures.last:
             return
-        # What to report if the rest fails, or the deadline cuts it short.
+        self.detached = self.volumes is None or node.unreachable
+        if self.volumes is None:
+            return
+        # What to report if the requests fail, or the deadline cuts them short.
         self.attached = self.attached or tuple(sorted(one.name for one in node.status.volumes_attached or ()))
         self.volume_problem = "volumes not checked: no answer"
         try:
-            found = await self.volumes.attached(node, self.state.staying_claims)
+            async with asyncio.timeout(seconds):
+                found = await self.volumes.attached(node, self.state.staying_claims)
         except ApiError as error:
-            self.volume_problem, self.detached = f"volumes not checked: {error}", node.unreachable
-            return
+            self.volume_problem = f"volumes not checked: {error}"
+        except TimeoutError:
+            pass
+        else:
+            self.attached, self.detached = found.names, self.detached or len(found.names) <= found.may_stay
+            unsure = found.names and found.refusal
+            self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.refusal}" if unsure else ""
         finally:
             self._read_at = _now()
-        self.attached, self.detached = found.names, node.unreachable or len(found.names) <= found.may_stay
-        unsure = found.names and found.refusal
-        self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.refusal}" if unsure else ""
 
     async def _cordon(self) -> tuple[cluster.Node, float]:
         self._cordoned_at = [time for time in self._cordoned_at if time > _now() - 60]

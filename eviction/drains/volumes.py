@@ -25,6 +25,7 @@ ATTACHMENTS: Final = Resource("storage.k8s.io", "v1", "volumeattachments", kind=
 CLAIMS: Final = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVolumeClaim")
 VOLUMES: Final = Resource("", "v1", "persistentvolumes", kind="PersistentVolume", namespaced=False)
 
+_NODES_AT_ONCE: Final = 4
 _CSI: Final = "kubernetes.io/csi/"
 
 
@@ -45,10 +46,17 @@ class Attached:
 
 @define(eq=False)
 class Attachments:
-    """Finds VolumeAttachments. The server cannot select them by node, so one list of them all serves many nodes."""
+    """Finds VolumeAttachments. The server cannot select them by node, so one list of them all serves many nodes.
+
+    Attributes:
+        client: Sends the requests.
+        refusal: Why they may not be listed; None if they may.
+        slots: Limits the nodes that look for volumes at a time. If that hangs, evictions go on.
+    """
 
     client: Client
     refusal: ApiError | None = None
+    slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(_NODES_AT_ONCE))
     _by_node: dict[str, set[str]] = field(factory=dict)
     _listed_at: float = -math.inf
     _warned: bool = False
@@ -58,13 +66,13 @@ class Attachments:
         """Return those that a node had at some time after `since`; none if they may not be listed."""
         async with self._lock:
             if self._listed_at <= since:
-                began, self._by_node, self.refusal = asyncio.get_running_loop().time(), {}, None
+                began, refusal, found = asyncio.get_running_loop().time(), None, dict[str, set[str]]()
                 try:
                     async for one in list_objects(self.client, ATTACHMENTS):
-                        self._by_node.setdefault(read(one, "spec", "nodeName"), set()).add(one.name)
+                        found.setdefault(read(one, "spec", "nodeName"), set()).add(one.name)
                 except ApiError as error:
-                    self.refusal = _lasting(error)
-                self._listed_at = began
+                    refusal = _lasting(error)
+                self._listed_at, self.refusal, self._by_node = began, refusal, found
             return set(self._by_node.get(node, ()))
 
     async def volume_of(self, name: str) -> str | None:
@@ -100,6 +108,12 @@ class NodeVolumes:
         Raises:
             ApiError: A request failed, and is worth repeating.
         """
+        async with self._attachments.slots:
+            found = await self._find(node)
+            return await self._without_staying(found, node, staying)
+
+    async def _find(self, node: Node) -> dict[str, str]:
+        """Return the attached volumes, by the name of their attachment."""
         attachments, found = self._attachments, _in_status(node)
         if not self._listed:
             self._seen |= await attachments.names(node.metadata.name, since=self._began)
@@ -111,6 +125,11 @@ class NodeVolumes:
                 self._seen.discard(name)
         if self._seen:
             attachments.warn_if_refused()
+        return found
+
+    async def _without_staying(
+        self, found: dict[str, str], node: Node, staying: Collection[tuple[str, str]]
+    ) -> Attached:
         unknown, refusal = 0, None
         for claim in staying if found else ():
             try:

@@ -51,7 +51,6 @@ class Watch:
     informers: list[SharedInformer[Any]] = field(factory=list, init=False)
     retry_at: float = field(default=float("-inf"), init=False)
     _failures: Failures = field(factory=Failures, init=False)
-    _passing: bool = field(default=False, init=False)
     _warned: bool = field(default=False, init=False)
     _lock: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
@@ -63,7 +62,8 @@ class Watch:
     @property
     def stumbled(self) -> bool:
         """True after a first attempt that failed for another reason than a right, and is about to be repeated."""
-        return not self.informers and self._failures.count == 1 and self._passing
+        soon = self.retry_at <= asyncio.get_running_loop().time() + 1
+        return soon and self._failures.count == 1 and not self._failures.refusals
 
     async def start(self) -> None:
         """Make the informers if that is due, and give them a few seconds to sync."""
@@ -109,7 +109,6 @@ class Watch:
             self._failures.add(ApiError("no answer"))
             return 60.0
         self._failures.add(error)
-        self._passing = not self._failures.refusals
         if self._failures.refusals and error.status != 401 and not self._warned:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)

@@ -92,8 +92,9 @@ class LiveLines(Lines):
 
     def _replace(self, lines: list[str]) -> None:
         if lines != self._drawn:
-            up = f"\x1b[{len(self._drawn)}A" if self._drawn else ""
-            self._stream.write(f"\r{up}\x1b[J" + "".join(f"{line}\n" for line in lines))
+            # The cursor rests on the first line. From the last one it would not find back once a resize has wrapped them.
+            up = f"\x1b[{len(lines)}A" if lines else ""
+            self._stream.write("\r\x1b[J" + "".join(f"{line}\n" for line in lines) + up)
             self._stream.flush()
             self._drawn = lines
 
@@ -110,7 +111,9 @@ def _summary(progress: NodeProgress | None) -> str:
         return "starting"
     reasons = Counter(progress.blocked.values())
     left = len(progress.blocked)
-    waits = "; ".join(f"{why} ({count})" if len(reasons) > 1 else why for why, count in reasons.most_common())
+    # The end of the line may be cut off, and the short reasons are the harmless ones, such as "terminating".
+    ordered = sorted(reasons, key=len, reverse=True)
+    waits = "; ".join(f"{why} ({reasons[why]})" if len(reasons) > 1 else why for why in ordered)
     parts = (
         "FAILED" if progress.failed else "",
         progress.problem,

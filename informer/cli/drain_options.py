@@ -16,7 +16,7 @@ EPILOG: Final = """examples:
   %(prog)s node-1 node-2 --ignore-daemonsets --timeout=10m
   %(prog)s -l pool=old --ignore-daemonsets --dry-run=server
 
-exit codes: 0 drained, 1 not drained, 2 nothing was changed, 130 interrupted, 143 terminated"""
+exit codes: 0 drained, 1 not drained, 2 could not begin, 130 interrupted, 143 terminated"""
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "True", "TRUE", "t", "T", "1"), True),

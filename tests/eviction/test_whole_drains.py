@@ -158,11 +158,22 @@ SCENES = st.builds(
 
 # The watch repeats at 20 s that there is no room, and dies. The attempt at 30 s believes it, but must not wait until 60 s.
 LAST_WORDS = Scene([Node(["db"], None)], dict.fromkeys(APPS, 24.0), [20.0], 21.0, 0.0, [], set())
+# The first node leaves the probe of `cache` to the second, and is refused for `web`. That probe's success must release it.
+OTHERS_PROBE = Scene(
+    [Node(["cache", "web"], None), Node(["cache"], None)],
+    {"cache": 0.25, "db": 0, "web": 30.25},
+    [],
+    0.25,
+    0.0,
+    [],
+    set(),
+)
 
 
 @settings(max_examples=150)
 @given(SCENES)
 @example(LAST_WORDS)
+@example(OTHERS_PROBE)
 def test_no_wake_up_is_lost(scene: Scene) -> None:
     """When drains run under any of this, each deadline should be noticed by a pass that starts at once, nothing be sent after it, and no pod wait longer
     than one interval although its budget has room. On top comes the time that passes take; each error costs up to one interval."""

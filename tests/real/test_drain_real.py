@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import re
 import runpy
+import sys
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import Any
@@ -205,3 +207,21 @@ async def test_the_example_operator(pool: Pool) -> None:
         await manager.stop()
     assert await pool.pods(node) == {}
     assert registry.get_sample_value("eviction_attempts_total", {"result": "evicted"}) == 2
+
+
+async def test_the_command(pool: Pool) -> None:
+    """When the manual's command is given kubectl's output for names, it should refuse what kubectl refuses, and then drain."""
+    nodes = await pool.nodes(2, retire=pool.namespace)
+    await pool.app("web", 2)
+    spec = {"selector": {"matchLabels": {"app": "agent"}}, "template": pool.template("agent")}
+    await pool.cluster.create(DAEMON_SETS, {"metadata": {"name": "agent", "namespace": pool.namespace}, "spec": spec})
+    await pool.status(DAEMON_SETS, "agent", numberReady=2)
+    command, selector = f"{sys.executable} -m informer drain", f"-l retire={pool.namespace}"
+    refused = await pool.cluster.shell(f"{command} {selector} 2>&1; test $? = 1")
+    assert (refused.count("--ignore-daemonsets"), len(await pool.pods(*nodes))) == (2, 4)
+    await pool.cluster.shell(refused.rpartition("run: ")[2])
+    assert [await pool.cordoned(node) for node in nodes] == [False, False]
+    (flags,) = re.findall(r"^kube-informer drain node-1 node-2 (.*)", page("cli"), re.MULTILINE)
+    said = await pool.cluster.shell(f"{command} $(kubectl get nodes {selector} -o name) {flags} -o json")
+    assert [(one["name"], one["drained"]) for one in json.loads(said)["nodes"]] == [(node, True) for node in nodes]
+    assert ["/agent-" in pod for pod in await pool.pods(*nodes)] == [True, True]

@@ -320,7 +320,7 @@ async def test_a_dead_watch_of_budgets_costs_one_interval(world: World) -> None:
     index = BudgetIndex(throttle, wake=lambda _key: None)
     index.set(await world.cluster.get(world.budgets, "web", namespace=world.namespace))
     result = await world.one_pass("n1", pods, throttle=throttle, budgets=index)
-    assert (result.requeue, world.client.evictions) == (Requeue.after(30), 0)
+    assert (result.requeue, world.client.evictions) == (Requeue.after(30), 8)  # it cannot open by itself
     await world.allow("web", 8)
     now = 30.0
     result = await world.one_pass("n1", pods, throttle=throttle, budgets=index)

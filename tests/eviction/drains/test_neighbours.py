@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Hashable
 from contextlib import suppress
 from typing import Any
@@ -100,6 +101,21 @@ async def test_a_status_that_keeps_changing(server: Simulation, api: Any, way: A
         await way(api, nodes, 190)
     assert [name for _, name in server.asked] == pods * 2
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
+
+
+async def test_a_status_that_the_server_does_not_accept(server: Simulation, api: Any) -> None:
+    """When a dead watch shows headroom that the server calls unobserved, the pods should not be asked every second."""
+    server.budget("web", 1)
+    for node in server.nodes(1) * 3:
+        server.pod(node)
+    cause = {
+        "reason": "DisruptionBudget",
+        "message": "The disruption budget web is still being processed by the server.",
+    }
+    status = {"kind": "Status", "code": 429, "details": {"causes": [cause]}}
+    server.faults.add(EVICTION, faults.Answer(429, json.dumps(status)), times=None)
+    assert "still being processed" in str(await failure(api, "n0", timeout=95))
+    assert server.refused <= 10
 
 
 # ---------------------------------------------------------------- turns
@@ -262,6 +278,17 @@ async def test_attachments_that_cannot_be_listed(server: Simulation, api: Any, s
     assert server.elapsed == pytest.approx(20)
 
 
+async def test_attachments_that_hang(server: Simulation, api: Any) -> None:
+    """When many nodes get no answer about volumes, another node's evictions should go on, and `volume_timeout` hold."""
+    *_, busy = nodes = server.nodes(25)
+    server.budget("web", 1)
+    for _ in range(2):
+        server.pod(busy)
+    server.faults.add(match("list", ATTACHMENTS), faults.NoAnswer(), times=None)
+    await drain(api, nodes, volume_timeout=10)
+    assert ([at for at, _ in server.asked], server.elapsed) == ([0, 2], 12.5)
+
+
 async def test_volumes_of_many_nodes(server: Simulation, api: Any) -> None:
     """When many nodes wait for volumes, the attachments of the cluster should be listed once."""
     nodes = server.nodes(8)
@@ -300,3 +327,22 @@ async def test_on_unauthorized(server: Simulation, api: Any, which: Any) -> None
         await drainer.step("n0")
         await asyncio.sleep(1)
         assert (await drainer.step("n0")).done
+
+
+# ---------------------------------------------------------------- other event loops
+
+
+@pytest.mark.every_host
+async def test_on_every_loop(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When the loop is uvloop or starts tasks eagerly, a drain should keep its order, and end by an error or a deadline too."""
+    nodes = server.nodes(3)
+    server.budget("web", 1, replaced_after=0.02)
+    for node in nodes[:2] * 2:
+        server.pod(node, stops_after=0.01)
+    server.pod("n2", "stuck", stops_after=None)
+    await drain(api, ["n1", "n0"])
+    assert ([node for _, node, _ in server.evicted], logged(caplog)) == (["n1", "n1", "n0", "n0"], [])
+    assert "time is up" in str(await failure(api, "n2", timeout=0.1))
+    with pytest.raises(ZeroDivisionError):
+        await drain(api, nodes, on_progress=lambda _: 1 / 0)
+    assert len(server.requests) < 100

@@ -1,0 +1,62 @@
+"""`decide` on generated queues. It needs no loop and no server."""
+
+from __future__ import annotations
+
+import math
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from eviction import PodRef
+from eviction._budget import Budget
+from eviction.drains.budget_queue import BudgetQueue, Claim, decide
+from eviction.drains.node_state import NodeState, PodState, Rules
+
+NOW = 100.0
+RULES = Rules.of(force=False, delete_emptydir_data=False, pod_selector="", grace_period=None)
+PODS = st.builds(
+    PodState,
+    ref=st.just(PodRef(name="web", namespace="default", uid="u")),
+    late=st.just(False),
+    returns=st.just(0),
+    controller_uid=st.just(""),
+    retry_at=st.sampled_from([0, 0, 0, NOW + 1]),
+    in_flight=st.sampled_from([False] * 5 + [True]),
+    answered_at=st.sampled_from([-math.inf, 50, 60]),
+    leaving_since=st.sampled_from([None] * 5 + [90]),
+)
+
+
+@settings(max_examples=200)
+@given(
+    nodes=st.lists(st.lists(PODS, min_size=1, max_size=3), min_size=1, max_size=3),
+    headroom=st.sampled_from([0, 0, 1, 2, 5]),
+    needs_all=st.booleans(),
+    probe_at=st.sampled_from([NOW, NOW + 20]),
+    uncounted=st.sampled_from([{}, {"a": NOW + 1}, {"a": NOW - 1}]),
+)
+def test_any_queue(
+    nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
+) -> None:
+    """When nodes wait at a budget, it should give out no more than there is, in their order, and always name a next time."""
+    claims = {f"n{rank}": Claim(NodeState(f"n{rank}", RULES, rank), pods) for rank, pods in enumerate(nodes)}
+    queue = BudgetQueue(dict(reversed(claims.items())), probe_at, uncounted)
+    budget = Budget("default", "web", None, headroom, spares_unready=False, needs_all=needs_all, healthy=1)
+    before = repr((queue, budget))
+    decision = decide(queue, budget, NOW)
+    assert repr((queue, budget)) == before
+
+    asked = [pod for pods in decision.ask.values() for pod in pods]
+    waiting = [pod for pods in nodes for pod in pods if pod.waits and not pod.in_flight]
+    in_flight = sum(pod.in_flight for pods in nodes for pod in pods)
+    assert all(pod in waiting and pod.retry_at <= NOW for pod in asked)
+    if headroom:
+        room = max(0, headroom - in_flight - sum(until > NOW for until in uncounted.values()))
+        for rank, pods in enumerate(nodes):
+            ahead = sum(pod in waiting for earlier in nodes[:rank] for pod in earlier)
+            ready = sum(pod in waiting and pod.retry_at <= NOW for pod in pods)
+            assert len(decision.ask.get(f"n{rank}", ())) == max(0, min(ready, room - ahead))
+    elif not (needs_all and all(pod.answered_at == -math.inf for pod in asked)):
+        assert len(asked) <= (probe_at <= NOW and not in_flight)
+    if waiting and not asked and not in_flight:
+        assert NOW < min([decision.recheck_at, *decision.due.values()]) < math.inf
