@@ -217,7 +217,8 @@ class Evidence:
         for raw in dict.fromkeys([*self.sample, *examples[:1]]):
             values = [found.raw for found in values_at(raw, place.steps) if type(found.path[-1]) in ends or not ends]
             sorts = {self._sort(value, peers) for value in values if value != b"null"}
-            peers.right += "right" in sorts
+            # What passes for a map may be a struct, whose other members say nothing about this one.
+            peers.right += "right" in sorts and not ("alike" in sorts and place.steps[-1] is None and str in ends)
             peers.alike += "alike" in sorts
             peers.other += "other" in sorts
         return peers

@@ -16,7 +16,7 @@ from informer.cli.diagnosis.evidence import Evidence, Finding, Verdict, values_a
 from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import Path, Problem
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.degraded.scan import ScanReport, scan
@@ -81,8 +81,15 @@ class Survey:
 
     def problems(self, obj: KubeObject, verdict: Verdict) -> Iterator[Problem]:
         """The problems of an object at the places with a verdict."""
-        for place, found in self._find(obj.raw):
-            if (finding := self.findings.get(place)) and finding.verdict is verdict:
+        named: set[Path] = set()
+        for place, found in self._find(obj.raw):  # the outer ones come first
+            finding = self.findings.get(place)
+            if (
+                finding
+                and finding.verdict is verdict
+                and named.isdisjoint(found.path[:n] for n in range(len(found.path)))
+            ):
+                named.add(found.path)
                 yield finding.problem(found)
 
     def _find(self, raw: bytes) -> Iterator[tuple[Place, Found]]:

@@ -179,17 +179,16 @@ class Suspects:
         if aligned is None:
             return None
         steps, trail = aligned
-        if trail is Trail.EXACT and not self.clues.complete and self._may_hold_it(raw):
-            trail = Trail.LOOSE
-        return Place(steps, trail, self._stance(steps, raw[:1] if raw[:1] in b"{[" else raw[:1000]))
+        stance = self._stance(steps, raw[:1] if raw[:1] in b"{[" else raw[:1000])
+        return Place(steps, Trail.LOOSE if trail is Trail.EXACT and self._may_hold_it(raw, stance) else trail, stance)
 
-    def _may_hold_it(self, raw: bytes) -> bool:
-        """True for a list or map that may be good, and of the wanted type: Go names it for a bad item, too."""
-        if raw[:1] not in b"{[" or self.clues.fault == "absent":
+    def _may_hold_it(self, raw: bytes, stance: Stance) -> bool:
+        """True for a list or map that may be a good one of the wanted values: Go names it for a bad item, too."""
+        if raw[:1] not in b"{[" or self.clues.complete or self.clues.fault == "absent":
             return False
-        return self.check is None or all(
-            self.fits(member) or self.check.judge(member) is None for _, member in members(raw)[:3]
-        )
+        if stance is Stance.ASKS or self.check is None or self.clues.fault not in _NO_SCALARS:
+            return True
+        return all(self.fits(member) or self.check.judge(member) is None for _, member in members(raw)[:3])
 
     def _aligned(self, path: Path) -> tuple[Steps, Trail] | None:
         """The place of a path and how it agrees with the trail; None when it does not."""
@@ -217,9 +216,12 @@ class Suspects:
         if declared and declared[0] < named[-1]:
             return None
         steps = self._general(path, [n for n in left_out if n not in declared])
-        below = named[-1] < len(path) - 1
-        if below and clues.fault in _NO_SCALARS:  # the items of a good list fit "a string where a list belongs"
-            return steps, Trail.NONE if named[0] or isinstance(path[-1], str) else Trail.LOOSE
+        keys_below = sum(n > named[-1] for n in left_out)
+        if keys_below > 1:  # far more likely a struct than a map of maps
+            return steps, Trail.NONE
+        if named[-1] < len(path) - 1 and clues.fault in _NO_SCALARS:
+            # The items of a good list fit "a string where a list belongs".
+            return steps, Trail.NONE if named[0] or keys_below else Trail.LOOSE
         if named[0]:
             return steps, Trail.END
         maps = all(isinstance(parents[n].get("additionalProperties"), Mapping) for n in left_out)
