@@ -699,7 +699,7 @@ async def test_misuse(server: FakeApiServer) -> None:
         manager = Manager("websites", api=api, leader_election=False, port=None, handle_signals=False)
         with pytest.raises(RuntimeError, match="enter the manager first"):
             await manager.run()
-        with pytest.raises(TypeError, match="an informer with `decode`; use one without"):
+        with pytest.raises(TypeError, match="has a `decode`.*model=YourClass"):
             async with manager:
                 decoded: Any = manager.factory.informer(WEBSITES, decode=lambda obj: obj.name)
                 manager.controller(decoded, nothing)

@@ -7,14 +7,24 @@ from pathlib import Path
 
 import pytest
 
-LINES = [line.split() for line in Path(__file__).with_name("modules-823b52f.txt").read_text().splitlines()]
+PRINT_MISSING = """
+import importlib, pathlib
+for line in pathlib.Path("tests/released/modules-823b52f.txt").read_text().splitlines():
+    path, *names = line.split()
+    module = importlib.import_module(path)
+    print(*(f"{path}.{name}" for name in names if not hasattr(module, name)))
+"""
 
 
-@pytest.mark.parametrize("line", LINES, ids=[line[0] for line in LINES])
-def test_names(line):
+def run(program):
+    """In a process of its own: other tests need some modules to be not imported yet."""
+    command = [sys.executable, "-Werror", "-c", program]
+    return subprocess.check_output(command, cwd=Path(__file__).parents[2], text=True, timeout=120)
+
+
+def test_names():
     """When a program imports a module by its released path, it should find the names that were there."""
-    module = importlib.import_module(line[0])
-    assert [name for name in line[1:] if not hasattr(module, name)] == []
+    assert run(PRINT_MISSING).split() == []
 
 
 @pytest.mark.parametrize(
@@ -29,7 +39,7 @@ def test_names(line):
 )
 def test_first_import(program):
     """When an old path is the first thing that a process uses, in any spelling, it should work without a warning."""
-    subprocess.run([sys.executable, "-Werror", "-c", program], cwd=Path(__file__).parents[2], check=True, timeout=60)
+    run(program)
 
 
 def test_patching(monkeypatch):
