@@ -128,3 +128,19 @@ async def test_an_unknown_authority(core: Cluster, package: str, tmp_path: Path)
             home.install(authority_of(core, tmp_path / "authority").issue("known", subject="/O=system:masters"))
             await home.renewing(api, package)()
             await seen.in_step(core.client)
+
+
+async def test_a_renewal_under_a_running_watch(core: Cluster, package: str, tmp_path: Path) -> None:
+    """When the certificate is renewed in time, a watch of full length should reconnect by itself, without another LIST."""
+    widgets, namespace = await core.widgets(), await core.namespace()
+    authority, home = authority_of(core, tmp_path / "authority"), Home.make(tmp_path / "home", core)
+    home.install(authority.issue("first", subject="/O=system:masters"))
+    async with await open_configured(package, str(home.kubeconfig)) as api:
+        counted = Counting(api)
+        async with followed(ApiListerWatcher(counted, widgets), counted) as seen:
+            await until(lambda: counted.verbs["watch"])
+            home.install(authority.issue("second", subject="/O=system:masters"))
+            await home.renewing(api, package)()
+            await core.create(widgets, {"metadata": {"name": "a", "namespace": namespace}, "spec": {}})
+            await until(lambda: f"{namespace}/a" in seen.informer.lister)
+            assert counted.verbs["list"] == 1
