@@ -11,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
@@ -27,6 +28,7 @@ from kubernetes_asyncio.watch import Watch
 
 from informer import ApiError, connect
 from informer.client.connection import exec_plugin, login
+from informer.client.connection.kubeconfig import find_context
 from informer.client.http.api_client import with_own_connections
 from informer.client.http.single_request import request
 from tests.hosts import HOSTS
@@ -515,19 +517,24 @@ async def test_plugins_that_kubectl_takes(server: Server, path: Path, plugin: Pl
 @pytest.mark.parametrize("host", HOSTS)
 def test_plugins_in_several_threads(path: Path, plugin: Plugin, host: str) -> None:
     """When the loops of several threads run plugins at once, each should get its answer."""
-    write(path, me=plugin.user)
+    context, together = find_context(str(write(path, me=plugin.user)), None), threading.Barrier(4, timeout=20)
 
     async def log_in() -> None:
         for _ in range(5):
-            async with connect(path):
-                pass
+            together.wait()
+            await exec_plugin.ask(context.user.exec, context.user, context.cluster)
 
     def run(_: int) -> None:
         with asyncio.Runner(loop_factory=HOSTS[host]) as runner:
             runner.run(log_in())
 
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(run, range(4)))
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(run, range(4)))
+    finally:
+        sys.setswitchinterval(interval)
     assert len(plugin.calls) == 20
 
 
