@@ -94,7 +94,8 @@ class LiveLines(Lines):
         if lines != self._drawn:
             # The cursor rests on the first line. From the last one it would not find back once a resize has wrapped them.
             up = f"\x1b[{len(lines)}A" if lines else ""
-            self._stream.write("\r\x1b[J" + "".join(f"{line}\n" for line in lines) + up)
+            # Erasing from the second column keeps tmux from saving a full screen to its history each time.
+            self._stream.write("\r \x1b[J\r" + "".join(f"{line}\n" for line in lines) + up)
             self._stream.flush()
             self._drawn = lines
 

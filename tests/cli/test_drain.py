@@ -196,5 +196,5 @@ async def test_interrupted_at_a_terminal(
         asyncio.get_running_loop().remove_reader(ours)
         os.close(ours)
         os.close(theirs)
-    assert (process.returncode, screen.endswith(b"A\r\x1b[J")) == (code, True)
+    assert (process.returncode, screen.endswith(b"A\r \x1b[J\r")) == (code, True)
     assert errors.decode().splitlines()[-1] == "3 nodes stay cordoned. To undo that, run: kubectl uncordon n0 n1 n2"
