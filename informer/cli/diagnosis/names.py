@@ -17,7 +17,7 @@ _VERSION = r"v[0-9]{1,3}(?:(?:alpha|beta)[0-9]{1,3})?"
 _KINDS = [
     re.compile(pattern)
     for pattern in (
-        rf"(?P<group>\b[a-z][a-z0-9.-]{{0,200}})?/(?P<version>{_VERSION}),\s?(?:Kind|Resource)=(?P<kind>\w{{1,63}})",
+        rf"(?<![a-z0-9.-])(?P<group>[a-z0-9.-]{{0,253}}+)/(?P<version>{_VERSION}),\s?(?:Kind|Resource)=(?P<kind>\w{{1,63}})",
         rf"(?:list|watch|watch\s?of|type\W{{1,3}})\s?\*(?:(?P<version>{_VERSION})|\w{{1,63}})\.(?P<kind>[A-Z]\w{{0,62}})(?![\w\n])",
         rf"\b(?P<version>{_VERSION})\.(?P<kind>[A-Z]\w{{0,62}}?)(?:List)?(?:\.|: )(?:Items|Spec|Status|\w{{4,6}}Meta):",
         rf'\b(?P<kind>[A-Z]\w{{0,62}}) in version "(?P<version>{_VERSION})" cannot be handled',
