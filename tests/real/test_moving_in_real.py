@@ -288,6 +288,22 @@ async def test_a_webhook_that_stamps(core: Cluster, place: Place, kept):
         assert 2 <= stamped.count("UPDATE") <= 12  # the server calls the webhook again when another write was faster
 
 
+@pytest.mark.usefixtures("realapi_cluster")
+async def test_a_pruned_field_beside_a_webhook(core: Cluster, place: Place):
+    """When each patch loses a field and gets a stamp, there should be a run that sends none."""
+    rested = asyncio.Event()
+
+    async def reconcile(_, context):
+        await context.patch({"spec": {"minReadySeconds": 1, "noSuchField": 1}})
+        if not context.writes:
+            rested.set()
+
+    async with stamping(core, place.name), operator(core.client, DEPLOYMENTS, place.name, reconcile):
+        await place.create(DEPLOYMENTS, "shop", spec=deployment(shop(replicas=0))["spec"])
+        await asyncio.wait_for(rested.wait(), GIVE_UP_SECONDS)
+    assert (await place.objects(DEPLOYMENTS))["shop"]["spec"]["minReadySeconds"] == 1
+
+
 async def test_a_widened_role(core: Cluster, place: Place):
     """When a person widens an unowned role that has nothing but rules, it should be corrected, also after a restart."""
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]

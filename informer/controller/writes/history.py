@@ -34,14 +34,15 @@ def _now() -> float:
 
 
 class Record(msgspec.Struct, gc=False, frozen=True):
-    """One write. Only an apply has more than digest, uid and time.
+    """One write.
 
     Attributes:
         digest: A hash of what the author asked for.
         uid: The uid of the object.
-        version: Its version afterwards.
+        version: Its version after an apply.
         fingerprint: Hashes of the applied fields and their values.
         uncached: The object's metadata, if no informer follows it. That saves the next apply two of three requests.
+        futile_on: A hash of the values that a patch has left as they were, although the object got a new version.
         time: When it was written.
     """
 
@@ -50,7 +51,13 @@ class Record(msgspec.Struct, gc=False, frozen=True):
     version: str = ""
     fingerprint: tuple[int, int] | None = None
     uncached: KubeObject | None = None
+    futile_on: int | None = None
     time: float = msgspec.field(default_factory=_now)
+
+    @property
+    def is_recent(self) -> bool:
+        """It was written less than a minute ago."""
+        return _now() - self.time < QUARREL_SECONDS
 
 
 @define(eq=False)

@@ -25,6 +25,13 @@ def holds(found: Any, patch: Any) -> bool:
     return encode(found) == encode(patch)  # as JSON, where 1 is not true
 
 
+def touched(found: Any, patch: Any) -> Any:
+    """Return what is in the places that a patch names."""
+    if isinstance(patch, dict) and isinstance(found, dict):
+        return {name: touched(found[name], value) for name, value in patch.items() if name in found}
+    return found
+
+
 def replacing(found: Any, wanted: Any) -> Any:
     """Return the patch that leaves exactly `wanted` in the place of `found`."""
     if isinstance(found, Mapping) and isinstance(wanted, Mapping):

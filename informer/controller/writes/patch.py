@@ -10,7 +10,7 @@ from informer.controller.failures import DeletedError, is_gone, replaced
 from informer.controller.writes.conditions import Condition, merge_conditions
 from informer.controller.writes.history import Record
 from informer.controller.writes.managed_fields import is_partial
-from informer.controller.writes.merge_patch import encode, holds, replacing
+from informer.controller.writes.merge_patch import encode, holds, replacing, touched
 from informer.controller.writes.owner_references import identity, references_of, safe_references
 from informer.controller.writes.quarrel import Quarrel
 from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, RunWriter
@@ -135,14 +135,14 @@ class Patcher:
     async def _send(self, patch: Mapping[str, Any], digest: int, *, subresource: str = "", exact: bool) -> KubeObject:
         run, known = self._run, self._object
         target = (run.resource, known.key, digest)
-        seen = patch.keys() <= {"metadata"} or not is_partial(known)
-        if isinstance(known, KubeObject) and seen and holds(known.to_dict(), patch):
-            run.history.last(target)
-            return known
-        if not seen and run.history.last(target):  # sent again, it may get a webhook's stamp and so cause the next run
+        last, before = run.history.last(target), None
+        if patch.keys() <= {"metadata"} or not is_partial(known):
+            before = known if isinstance(known, KubeObject) else None
+        elif last:  # sent again, it may get a webhook's stamp and so cause the next run
             whole = await run.writer.read(run.resource, known.key)
-            if whole and whole.uid == known.uid and holds(whole.to_dict(), patch):
-                return whole
+            before = whole if whole and whole.uid == known.uid else None
+        if before and (holds(before.to_dict(), patch) or _is_futile(last, before, patch)):
+            return before
         metadata = {**patch.get("metadata", {}), "uid": known.uid}
         if exact:
             metadata["resourceVersion"] = known.resource_version
@@ -155,7 +155,8 @@ class Patcher:
         self._object = found
         if metadata.get("ownerReferences"):
             run.history.add_owners(found)
-        if run.history.add(target, Record(digest, found.uid)) and isinstance(known, KubeObject):
+        record = Record(digest, found.uid, futile_on=_futile_on(before, found, patch) if last and before else None)
+        if run.history.add(target, record) and isinstance(known, KubeObject):
             run.history.quarrels += Quarrel.find(run.resource, patch, known, found)
         return found
 
@@ -167,3 +168,20 @@ class Patcher:
         if found.uid != self._object.uid:
             raise replaced(key)
         self._object = found
+
+
+def _values(obj: KubeObject, patch: Mapping[str, Any]) -> int:
+    return hash(encode(touched(obj.to_dict(), patch)))
+
+
+def _futile_on(before: KubeObject, after: KubeObject, patch: Mapping[str, Any]) -> int | None:
+    """Notice a patch that cannot hold, as of a field that the server prunes, and whose stamp by a webhook causes the next run."""
+    if before.resource_version == after.resource_version:
+        return None
+    values = _values(after, patch)
+    return values if values == _values(before, patch) else None
+
+
+def _is_futile(last: Record | None, known: KubeObject, patch: Mapping[str, Any]) -> bool:
+    """True when it has just been futile on the same values. Later it is tried again: the CRD may have got the field."""
+    return bool(last and last.futile_on is not None and last.is_recent and last.futile_on == _values(known, patch))

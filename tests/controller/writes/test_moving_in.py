@@ -295,6 +295,34 @@ async def test_patches_come_to_rest(server):
     assert (len(writes(server)), server.objects(WEBSITES)[0]["spec"]["size"]) == (2, 1)
 
 
+@pytest.mark.parametrize("metadata_only", [False, True])
+async def test_a_patch_that_cannot_hold(server, metadata_only):
+    """When the server drops a part of each patch and a webhook stamps it, it should rest, still repair, and try again later."""
+    stamps = count()
+
+    async def stamp(_exchange, proceed):
+        server.patch(WEBSITES, "a", {"metadata": {"annotations": {"stamp": str(next(stamps))}}}, namespace="shop")
+        await proceed()
+
+    async def reconcile(_, context):
+        await context.patch({"spec": {"size": 1}, "status": {"dropped": True}})
+
+    def setup(manager, _):
+        sites = manager.factory.informer(WEBSITES, namespace="shop", metadata_only=metadata_only)
+        manager.controller(sites, reconcile, name="patching")
+
+    server.faults.add(match("patch", WEBSITES), stamp, times=None)
+    async with operating(server, Calls(), setup):
+        await asyncio.sleep(10)
+        assert len(writes(server)) == 2
+        server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop")
+        await asyncio.sleep(600)
+        assert (len(writes(server)), server.objects(WEBSITES)[0]["spec"]["size"]) == (4, 1)
+        server.patch(WEBSITES, "a", {"metadata": {"labels": {"a": "b"}}}, namespace="shop")
+        await asyncio.sleep(600)
+        assert len(writes(server)) == 5
+
+
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
 async def test_edited_by_a_person(server, setup, options):
