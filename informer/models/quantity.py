@@ -144,6 +144,13 @@ def _operator(operation: Callable[..., Decimal], *, reflected: bool = False) -> 
     return method
 
 
+def _comparison(compare: Callable[[Decimal, Any], object]) -> Callable[..., object]:
+    return lambda self, other: compare(self, _number(other) if isinstance(other, float) else other)
+
+
+for _name in ("__lt__", "__le__", "__gt__", "__ge__"):  # as a float, 0.3 is less than 300m
+    setattr(Quantity, _name, _comparison(getattr(Decimal, _name)))
+
 _BINARY_OPERATIONS = {
     "sub": "subtract",
     "mul": "multiply",

@@ -154,3 +154,12 @@ def test_metadata() -> None:
     assert repr(metadata).startswith("Metadata(")
     assert "secret" not in repr(metadata)
     assert {metadata: 1}[pickle.loads(pickle.dumps(metadata))] == 1
+
+
+@pytest.mark.parametrize("millis", [100, 300, 700])
+def test_a_quantity_beside_a_float(millis: int) -> None:
+    """When a quantity is compared with a float, that should count as it is written, as it does in a sum."""
+    quantity, number = Quantity(f"{millis}m"), millis / 1000
+    assert number <= quantity <= number
+    assert [quantity < number, quantity > number] == [False, False]
+    assert number - 0.001 < quantity < float("inf")
