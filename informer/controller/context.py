@@ -27,7 +27,7 @@ class Context:
 
     Its writes begin only while this process may write, take 30 s at most, and are finished even if the run is cancelled. The
     key is not handed out again before the caches have seen them. They take JSON's types, times with a zone, `Duration`,
-    `Quantity` and the clients' classes; a value without a JSON form is a TypeError that names its field.
+    `Quantity` and the classes of models; a value without a JSON form is a TypeError that names its field.
 
     Attributes:
         key: `namespace/name`, or `name` when cluster-scoped.
@@ -74,7 +74,7 @@ class Context:
             ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
             NotLeaderError: The lease is lost, or may be.
         """
-        plain = self._run.writer.plain(self._run.resource, {"status": status})["status"]
+        plain = self._run.plain(self._run.resource, {"status": status})["status"]
         if not self._run.under_way and self._patcher.has_status(plain, conditions, replace=replace):
             await asyncio.sleep(0)  # as in `apply`
         else:
@@ -92,7 +92,7 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
             ValueError: An owner reference in it cannot be right.
         """
-        plain = self._run.writer.plain(self._run.resource, patch)
+        plain = self._run.plain(self._run.resource, patch)
         return await self._run.perform(self.key, lambda: self._patcher.patch(plain, exact=exact))
 
     # ------------------------------------------------------------------ any object

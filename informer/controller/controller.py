@@ -314,7 +314,7 @@ class Controller(Generic[M]):
         history = self._histories.pop(item.key, None)
         if history is None or history.uid != obj.uid:
             history = History(obj.uid)
-        writes = RunWriter(writer, self.name, self.informer.resource, obj, history)
+        writes = RunWriter(writer, self.name, self.informer.resource, obj, history, self.informer.reader)
         context = Context(writes, failures=item.failures)
         run = self._runs[item.key] = Run(
             self._call(obj, context, writes), context, timeout=self._timeout, name=f"controller {self.name}"

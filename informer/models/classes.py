@@ -9,7 +9,7 @@ import sys
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from importlib import import_module
 from types import SimpleNamespace
@@ -24,12 +24,27 @@ _GENERATED_TYPES = {
     "bytes": str,  # the clients keep the base64 text
     "bytearray": str,
 }
+_TIMES: Mapping[type, object] = {
+    datetime: datetime(2000, 1, 1, tzinfo=UTC),
+    date: date(2000, 1, 1),
+    timedelta: timedelta(minutes=1),
+}
+_SCALAR = str | int | float
 _TAG = "tag of the union"  # an argument that no constructor has
 
 
-@attrs.frozen
+@attrs.frozen(eq=False)
 class Attribute:
-    """One attribute as its class declares it; see `shapes.Member`. `owner` is the class or base that has the hint."""
+    """One attribute as its class declares it.
+
+    Attributes:
+        argument: Its name in the constructor.
+        key: Its name in JSON.
+        required: The constructor needs it.
+        owner: The class or base that has the hint.
+        loose: Any key that differs only by case and underscores is meant.
+        validate: Runs the converter and validator of this attribute alone, on all arguments.
+    """
 
     name: str
     argument: str
@@ -140,18 +155,29 @@ def _of_attrs(cls: Any, names: Mapping[str, type]) -> list[Attribute]:
     for one in attrs.fields(cls):
         if one.init:
             hint, owner = _hint(cls, one.name, names)
-            hint = _takes(one.converter) or (one.type if hint is Any and isinstance(one.type, type) else hint)
+            hint = _takes(one.converter, one.type if hint is Any and isinstance(one.type, type) else hint)
             named = _named(one.name, one.alias, one.metadata, required=one.default is attrs.NOTHING)
             attributes.append(named(hint, owner=owner, validate=partial(_validate, one)))
     return attributes
 
 
-def _takes(converter: Any) -> Any:
-    """Return the type that a converter declares for its argument, which is what JSON has; None if it declares none."""
+def _takes(converter: Any, hint: Any) -> Any:
+    """Return the type of a converter's argument: the one that it declares, or else the attribute's.
+
+    One that refuses a time, as `datetime.fromisoformat` does, is there to make it, and gets what JSON has.
+    """
     with suppress(Exception):
-        converter = getattr(converter, "converter", converter)  # inside an attrs.Converter
-        return typing.get_type_hints(converter).get(next(iter(inspect.signature(converter).parameters)))
-    return None
+        function = getattr(converter, "converter", converter)  # inside an attrs.Converter
+        return typing.get_type_hints(function)[next(iter(inspect.signature(function).parameters))]
+    for kind, sample in _TIMES.items():
+        if callable(converter) and hint in (kind, kind | None):
+            try:
+                converter(sample)
+            except (TypeError, AttributeError):
+                return _SCALAR if hint is kind else _SCALAR | None
+            except Exception:  # noqa: BLE001, S110 - it minds the value, not the type
+                pass
+    return hint
 
 
 def _validate(attribute: Any, given: Mapping[str, Any]) -> None:

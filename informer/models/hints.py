@@ -57,10 +57,10 @@ class _Place:
 
 @define(eq=False)
 class Shapes:
-    """The shapes of one model. `on_learned` is that of `Class`."""
+    """The shapes of one model. `on_learned` is that of `Class`; `classes` are by class and type arguments."""
 
     on_learned: Callable[[], None]
-    _classes: dict[object, Shape] = Factory(dict)
+    classes: dict[tuple[type, tuple[Any, ...]], Class] = Factory(dict)
     _names: dict[str, type] = Factory(dict)  # a class inside a function can be named by those that it contains
 
     def of_model(self, model: object) -> Shape:
@@ -142,21 +142,22 @@ class Shapes:
         raise place.unusable("nothing tells the classes of its union apart; give each a Literal attribute of one name")
 
     def _class(self, cls: type, arguments: tuple[Any, ...]) -> Shape:
-        if (known := self._classes.get((cls, arguments))) is not None:
+        if (known := self.classes.get((cls, arguments))) is not None:
             return known
         if not classes.is_class(cls):
             return Pydantic.of(cls)
         self._names[cls.__name__] = cls
         described = classes.describe(cls, self._names)
         shape = Class(OBJECT, cls.__name__, described.construct, None if described.generated else self.on_learned)
-        self._classes[cls, arguments] = shape
+        self.classes[cls, arguments] = shape
         variables = _variables(cls, arguments)
-        for one in described.attributes:
+        # Literals first: a union further down may contain this class, and looks for its tag.
+        for one in sorted(described.attributes, key=lambda one: get_origin(one.hint) is not Literal):
             place = _Place(f"{cls.__name__}.{one.name}", variables.get(one.owner, {}), issubclass(cls, msgspec.Struct))
             if any(member.key == one.key for member in shape.members):
                 raise place.unusable(f"another attribute has the key {one.key!r}, too")
-            member = Member(one.argument, one.key, self._of(one.hint, place), one.required, one.loose, one.validate)
-            shape.members.append(member)
+            shape.members.append(Member(one, self._of(one.hint, place), one.key))
+        shape.members.sort(key=lambda member: described.attributes.index(member.declared))
         return shape
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -50,11 +50,12 @@ class Reader(Generic[T]):
 
     def __init__(self, model: type[T], resource: Resource) -> None:
         self._shortcut: Callable[[bytes], T] | None = None
-        self._shape = shape = Shapes(self._forget_shortcut).of_model(model)
+        self._shapes = Shapes(self._forget_shortcut)
+        self._shape = shape = self._shapes.of_model(model)
         self.name: str = model.__name__
         if isinstance(shape, Class):
             keys = [member.key for member in shape.members]
-            self.required = [one.key for one in shape.members if one.required and not one.shape.nullable]
+            self.required = [one.key for one in shape.members if one.must_be_there]
         else:
             assert isinstance(shape, Pydantic)
             keys = [*shape.place.members]
@@ -89,6 +90,11 @@ class Reader(Generic[T]):
         if problems:
             raise UnfitError(self.name, problems)
         return instance
+
+    def keys_of(self, cls: type) -> Mapping[str, str] | None:
+        """Return the key of each attribute of a class, as the objects spell it; None if the class is no part of the model."""
+        found = (shape for (one, _), shape in self._shapes.classes.items() if one is cls)
+        return next(({member.declared.name: member.key for member in shape.members} for shape in found), None)
 
     def _make_shortcut(self) -> Callable[[bytes], T]:
         hint, make = self._shape.mirror({})

@@ -20,6 +20,7 @@ from msgspec import Raw
 
 from informer.core.problems import Path, Problem
 from informer.models import decode_errors
+from informer.models.classes import Attribute
 from informer.models.expected import MISSING, Expected
 
 _log = logging.getLogger("informer.models")
@@ -205,23 +206,27 @@ class Tagged(Shape):
 
 @define(eq=False)
 class Member:
-    """One attribute of a class.
+    """One attribute of a class, with its shape.
 
     Attributes:
-        argument: Its name in the constructor.
-        key: Its name in JSON. That of a `loose` member is a guess until an object has had it.
-        required: The constructor needs it.
-        loose: Any key that differs only by case and underscores is meant.
-        validate: Runs the converter and validator of this member alone, on all arguments.
+        key: Its name in JSON. That of a loose attribute is a guess until an object has had it.
+        seen: An object has had it.
     """
 
-    argument: str
-    key: str
+    declared: Attribute
     shape: Shape
-    required: bool
-    loose: bool = False
-    validate: Callable[[Mapping[str, Any]], object] | None = None
+    key: str
     seen: bool = False
+
+    @property
+    def argument(self) -> str:
+        """Its name in the constructor."""
+        return self.declared.argument
+
+    @property
+    def must_be_there(self) -> bool:
+        """No object fits without it."""
+        return self.declared.required and not self.shape.nullable
 
 
 @define(eq=False)
@@ -254,7 +259,7 @@ class Class(Shape):
             text, place = bytes(found.get(keys[member], b"")), (*path, keys[member])
             if text not in {b"", NULL}:
                 given[member.argument] = member.shape.read(text, place, problems)
-            elif member.required and not member.shape.nullable:
+            elif member.must_be_there:
                 problems.append(member.shape.expected.problem(text, place, MISSING))
         if len(problems) > before:
             return None
@@ -273,16 +278,17 @@ class Class(Shape):
             return None
 
     def _absent(self) -> dict[str, Any]:
-        return {member.argument: None for member in self.members if member.required and member.shape.nullable}
+        return {member.argument: None for member in self.members if member.declared.required and member.shape.nullable}
 
     def _keys(self, found: Mapping[str, Raw]) -> dict[Member, str]:
         """Return the key of each member in one object, and learn from the others."""
-        keys = {member: member.key for member in self.members}
+        # The declared spelling wins, whatever earlier objects had.
+        keys = {one: one.declared.key if one.declared.key in found else one.key for one in self.members}
         if self.on_learned is None:
             return keys
         for key in sorted(found.keys() - self._skipped - {*keys.values()}):
             alike = [member for member in self.members if fold(key) in {fold(member.key), fold(member.argument)}]
-            if loose := [member for member in alike if member.loose]:
+            if loose := [member for member in alike if member.declared.loose]:
                 for member in loose:
                     if bytes(found.get(keys[member], NULL)) == NULL:
                         keys[member] = key
@@ -305,14 +311,14 @@ class Class(Shape):
         """Return the member whose own validator raises that error, or else the only one without which there is none."""
         for member in self.members:
             try:
-                if member.validate and member.argument in given:
-                    member.validate(given)
+                if member.declared.validate and member.argument in given:
+                    member.declared.validate(given)
             except Exception as again:  # noqa: BLE001 - as above
                 if decode_errors.describe(again) == decode_errors.describe(error):
                     return member
         suspects = []
         for member in self.members:
-            if member.argument in given and not member.required:
+            if member.argument in given and not member.declared.required:
                 with suppress(Exception):
                     self.construct(**{name: value for name, value in given.items() if name != member.argument})
                     suspects.append(member)
@@ -346,7 +352,7 @@ class Class(Shape):
             names[f"make{n}"] = make
             present = f"(value := mirror.f{n}) is not None{' and value != NULL' if hint is Raw else ''}"
             lines.append(f"if {present}: given[{member.argument!r}] = {f'make{n}(value)' if make else 'value'}")
-            if member.required and not member.shape.nullable:
+            if member.must_be_there:
                 lines.append("else: raise ValueError")
         exec("\n    ".join([*lines, "return construct(**given)"]), names)  # noqa: S102 - no text of an object is in it
         made: Callable[[Any], Any] = names["make"]

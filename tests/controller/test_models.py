@@ -267,3 +267,51 @@ async def test_no_value_of_a_secret(server: FakeApiServer, library: str, caplog:
         await factory.wait_for_sync()
     assert "data.password" in caplog.text
     assert "c2Vj" not in caplog.text
+
+
+@pytest.mark.parametrize("library", ["attrs", "dataclass"])
+@pytest.mark.parametrize("typed", [True, False], ids=["its own model", "that of another informer"])
+async def test_writing_a_part_of_a_model(server: FakeApiServer, library: str, typed: bool, caplog: Any) -> None:
+    """When a part of a model is written, it should have the keys and the durations that were read, and no null in an apply."""
+    waits = (tuple[timedelta, ...], (timedelta(minutes=5),))
+    part = make(library, pod_ip=(str, ""), from_=(str, ""), max_waits=waits, node_name=(str | None, None))
+    model, given = make(library, spec=(part, REQUIRED)), {"podIP": "1", "from": "2"}
+    server.create(WEBSITES, website(**given) | {"metadata": {"name": "a", "namespace": "shop", "labels": {"a": "b"}}})
+    server.patch(WEBSITES, "a", {"status": {"nodeName": "old"}}, namespace="shop")
+
+    async def reconcile(_site: Any, context: Context) -> None:
+        spec = sites.lister[context.key].spec
+        await context.patch_status(spec)
+        await context.apply(WEBSITES, {"metadata": {"name": "b"}, "spec": spec})
+
+    async with server.api_client() as api, manager_of(api) as manager:
+        sites = manager.factory.informer(WEBSITES, label_selector="a", model=model)
+        manager.controller(sites if typed else manager.factory.informer(WEBSITES, label_selector="a=b"), reconcile)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        await manager.stop()
+        await running
+    first, second = server.objects(WEBSITES)
+    assert first["status"] == second["spec"] == given | {"maxWaits": ["5m0s"]}
+    assert caplog.text == ""
+
+
+async def test_writing_a_class_beside_the_model(server: FakeApiServer) -> None:
+    """When a controller has a model, a class that it only writes should be spelt as that model would read it."""
+
+    @attrs.frozen
+    class Status:
+        ready_replicas: int
+        _last_wait: timedelta
+        pod_ip: str = attrs.field(metadata={"json": "podIP"})
+        _cache: int = attrs.field(init=False, default=0)
+
+    server.create(WEBSITES, website())
+    async with server.api_client() as api, manager_of(api) as manager:
+        sites = manager.factory.informer(WEBSITES, model=Website)
+        manager.controller(sites, lambda _, context: context.patch_status(Status(0, timedelta(hours=1), "1")))
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(5)
+        await manager.stop()
+        await running
+    assert server.objects(WEBSITES)[0]["status"] == {"readyReplicas": 0, "lastWait": "1h0m0s", "podIP": "1"}

@@ -165,6 +165,34 @@ def test_a_union_of_classes() -> None:
     assert read(make("msgspec", it=(one | other, REQUIRED)), {"it": {"type": "Other", "size": 1}}).it == other(1)
 
 
+def test_a_union_that_contains_its_class() -> None:
+    """When a class is in a union below itself, it should not matter where its tag is declared."""
+
+    @attrs.frozen
+    class Litter:
+        pets: list[Litter | Cat]
+        type: Literal["litter"]
+
+    value = {"type": "litter", "pets": [{"type": "cat"}, {"type": "litter", "pets": []}]}
+    assert read(Litter, value).pets == [Cat("cat"), Litter([], "litter")]
+
+
+def test_converters_of_times() -> None:
+    """When a converter without hints makes a time, it should get what JSON has; one that takes a time should get a time."""
+
+    @attrs.frozen
+    class Times:
+        start: datetime = attrs.field(converter=datetime.fromisoformat)
+        end: datetime = attrs.field(converter=lambda time: time.astimezone(UTC))
+        wait: timedelta | None = attrs.field(converter=attrs.converters.optional(lambda n: timedelta(seconds=n)))
+
+    value = {"start": "2030-01-02T00:00:00Z", "end": "2030-01-02T01:00:00+01:00"}
+    found = read(Times, value | {"wait": 60})
+    assert (found.start, found.end.hour, found.wait) == (datetime(2030, 1, 2, tzinfo=UTC), 0, timedelta(minutes=1))
+    assert read(Times, value).wait is None
+    assert named(Times, value | {"start": "soon"}) == [("start", '"soon"')]
+
+
 def test_what_msgspec_offers() -> None:
     """When a Struct uses limits, factories, UNSET or Raw, they should work as they do with msgspec alone."""
 
@@ -365,6 +393,13 @@ def test_spellings(library: str, caplog: pytest.LogCaptureFixture) -> None:
     assert reader.read(thing({"podIp": "other"})).pod_ip == "other"
     assert reader.read(thing({"podIP": "right", "PODIP": "other"})).pod_ip == "right"
     assert warnings(caplog) == []
+
+
+def test_two_spellings_in_one_object() -> None:
+    """When an object has the usual key and another spelling, the usual one should count, whatever was read before."""
+    reader = Reader(make("attrs", node_name=(str, "")), THINGS)
+    for value in [{"nodeName": "it"}, {"node_name": "it"}, {"node_name": "stale", "nodeName": "it"}] * 2:
+        assert reader.read(thing(value)).node_name == "it"
 
 
 def test_spellings_among_endless_keys() -> None:

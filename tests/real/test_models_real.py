@@ -238,3 +238,30 @@ async def test_a_typed_operator(core: Cluster) -> None:
         await running
     assert again.spec.hard == {"memory": "1536Mi"}
     assert (await core.get(widgets, "it", namespace=namespace))["status"] == {"deadline": "1h30m0s", "half": "512Mi"}
+
+
+@each_library
+@pytest.mark.one_client
+async def test_writing_what_was_read(core: Cluster, library: str) -> None:
+    """When an operator passes its spec on to an object with a strict schema, that should have its owner and equal values."""
+    spec = make(library, drain_timeout=(Duration, REQUIRED), max_size=(Quantity, REQUIRED), zone=(str | None, None))
+    model = make(library, metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
+    texts = {name: {"type": "string"} for name in ("drainTimeout", "maxSize", "zone")}
+    widgets, namespace = await core.widgets(schema={"type": "object", "properties": texts}), await core.namespace()
+
+    async def reconcile(widget: Any, context: Context) -> None:
+        if widget.metadata.name == "it":
+            await context.apply(widgets, model(metadata=Metadata(name="child"), spec=widget.spec))
+
+    given = {"drainTimeout": "10m0s", "maxSize": "1Gi"}
+    await core.create(widgets, {"metadata": {"name": "it", "namespace": namespace}, "spec": given})
+    options = InformerOptions(registry=CollectorRegistry())
+    async with Manager("typed", api=core.client, leader_election=False, port=None, options=options) as manager:
+        informer = manager.factory.informer(widgets, model=model)
+        manager.controller(informer, reconcile)
+        running = asyncio.create_task(manager.run())
+        child = await informer.wait_until(f"{namespace}/child", bool, timeout=GIVE_UP_SECONDS)
+        await manager.stop()
+        await running
+    assert [owner.name for owner in child.metadata.owner_references] == ["it"]
+    assert (await core.get(widgets, "child", namespace=namespace))["spec"] == given

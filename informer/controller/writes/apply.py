@@ -65,7 +65,7 @@ class Apply:
                 "take_fields_of in a share would remove the other objects' shares. Once all are applied,"
                 " pass it to an apply with owned=False and nothing but the name"
             )
-        body = run.writer.plain(resource, body, applies=True)
+        body = run.plain(resource, body, applies=True)
         metadata = body.get("metadata") or {}
         if not metadata.get("name"):
             raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from datetime import date, datetime, timedelta
-from typing import Any, Protocol, TypeAlias
+from typing import Any, ClassVar, Protocol, TypeAlias
 
 import attrs
 import msgspec
@@ -19,6 +19,7 @@ from informer.checks.formats import duration_problem
 from informer.core.problems import Path, path_text
 from informer.models.classes import camel, is_generated
 from informer.models.duration import Duration
+from informer.models.metadata import Metadata
 from informer.models.pydantic_models import is_pydantic
 from informer.models.quantity import Quantity
 
@@ -27,7 +28,17 @@ class _ClientObject(Protocol):
     def to_dict(self) -> Any: ...
 
 
-Body: TypeAlias = Mapping[str, Any] | _ClientObject
+class _Dataclass(Protocol):
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class _PydanticModel(Protocol):
+    def model_dump(self) -> Any: ...
+
+
+Body: TypeAlias = Mapping[str, Any] | _ClientObject | attrs.AttrsInstance | _Dataclass | msgspec.Struct | _PydanticModel
+# The keys that a model reads into the attributes of a class, as far as known; None if the class is not to be written as a model.
+Keys: TypeAlias = Callable[[type], Mapping[str, str] | None]
 # Gets the text, and what tells this mistake from others without naming an object.
 Warn: TypeAlias = Callable[[str, object], None]
 
@@ -36,7 +47,9 @@ _NO_ZONE = "a datetime without a time zone, which Go cannot read. To fix it, add
 _NOT_FINITE = "NaN or infinite, which JSON does not have. To fix it, leave it out or write a string"
 
 
-def plain_copy(body: Body, api: Any, *, applies: bool = False, warn: Warn = lambda *_: None) -> dict[str, Any]:
+def plain_copy(
+    body: Body, api: Any, *, applies: bool = False, keys_of: Keys = lambda _: None, warn: Warn = lambda *_: None
+) -> dict[str, Any]:
     """Return a deep copy that has only JSON's own types.
 
     Args:
@@ -44,6 +57,7 @@ def plain_copy(body: Body, api: Any, *, applies: bool = False, warn: Warn = lamb
         api: The client, which is asked about values of other types.
         applies: It is for an apply and no merge patch. Stored objects depend on the differences: an apply writes UTC as `Z`,
             and sends a timedelta or NaN (as null) with a warning.
+        keys_of: Tells the classes that are written as a model reads them. Others keep the names of their attributes.
         warn: Called for a value that is sent although it should not be.
 
     Raises:
@@ -53,7 +67,7 @@ def plain_copy(body: Body, api: Any, *, applies: bool = False, warn: Warn = lamb
     try:
         if isinstance(plain := _copy_if_plain(body), dict):
             return plain
-        plain = _Encoder(api, applies, warn).plain(body, ())
+        plain = _Encoder(api, applies, keys_of, warn).plain(body, ())
     except RecursionError:
         raise ValueError("what is written contains itself, or is nested too deeply") from None
     return dict(plain)
@@ -81,6 +95,7 @@ def _copy_if_plain(value: Any) -> Any:
 class _Encoder:
     api: Any
     applies: bool
+    keys_of: Keys
     warn: Warn
 
     def plain(self, value: Any, path: Path) -> Any:
@@ -101,7 +116,9 @@ class _Encoder:
             case list() | tuple():
                 return [self.plain(item, (*path, n)) for n, item in enumerate(value)]
             case AbstractSet():  # in one order, or each process would write it anew
-                return self.plain(sorted(value), path)
+                with suppress(TypeError):
+                    return self.plain(sorted(value), path)
+                return sorted(self.plain([*value], path), key=json.dumps)  # enums and instances have no order
             case Duration() if problem := duration_problem(str(value)):
                 raise _refusal(path, problem)
             case Duration() | Quantity():
@@ -133,13 +150,11 @@ class _Encoder:
         if attrs.has(cls) or dataclasses.is_dataclass(cls):
             return self._attributes(value, path)
         if is_pydantic(cls) and not hasattr(cls, "to_dict"):
-            return value.model_dump(by_alias=True)
+            return value.model_dump(by_alias=True, exclude_none=self.applies)
         if isinstance(value, msgspec.Raw):
             return msgspec.json.decode(value)
         if isinstance(value, msgspec.Struct):
-            return msgspec.to_builtins(
-                value, builtin_types=(datetime, timedelta), enc_hook=lambda unknown: self.plain(unknown, path)
-            )
+            return self._struct(value)
         with suppress(TypeError):
             return msgspec.to_builtins(value)
         with suppress(AttributeError, TypeError):
@@ -147,10 +162,34 @@ class _Encoder:
                 return simpler
         raise _refusal(path, f"a {cls.__name__}, which has no JSON form")
 
+    def _struct(self, value: msgspec.Struct) -> Any:
+        """Let msgspec decide which keys there are. It would write the values by other rules than ours."""
+        written = msgspec.to_builtins(value, enc_hook=lambda _: None)
+        members = msgspec.structs.astuple(value)
+        if isinstance(written, list | tuple):
+            tag = [*written[: value.__struct_config__.tag is not None]]
+            return [*tag, *members][: len(written)]
+        written |= {
+            key: one for key, one in zip(value.__struct_encode_fields__, members, strict=True) if key in written
+        }
+        if isinstance(
+            value, Metadata
+        ):  # empty lists would remove the finalizers, and keep a child from getting its owner
+            return {key: member for key, member in written.items() if member}
+        return written if self.keys_of(type(value)) is None else self._without_absent(written)
+
+    def _without_absent(self, members: dict[str, Any]) -> dict[str, Any]:
+        """None removes a member in a patch. An apply does that by leaving it out, and its null may be refused."""
+        return {key: member for key, member in members.items() if member is not None or not self.applies}
+
     def _attributes(self, value: Any, path: Path) -> dict[str, Any]:
         cls = type(value)
         fields: Any = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
         keys = {one.name: one.metadata.get("json") for one in fields}
+        if (read := self.keys_of(cls)) is not None:
+            shown = [one.name for one in fields if one.init or keys[one.name] or not one.name.startswith("_")]
+            members = {read.get(name) or keys[name] or camel(name): getattr(value, name, None) for name in shown}
+            return self._without_absent(_with_durations(members))
         if attrs.has(cls):  # as msgspec writes these
             names = {**keys, **getattr(value, "__dict__", {})}
             keys = {name: keys.get(name) for name in names if keys.get(name) or not name.startswith("_")}
@@ -171,6 +210,20 @@ class _Encoder:
 
     def _warn(self, path: Path, mistake: str) -> None:
         self.warn(f"{path_text(path)} is {mistake}", (path[:2], mistake))  # deeper, there may be names of objects
+
+
+def _with_durations(value: Any) -> Any:
+    """Return the value of an attribute with a `Duration` for each timedelta."""
+    match value:
+        case timedelta():
+            return Duration.of(value)
+        case Mapping():
+            return {key: _with_durations(member) for key, member in value.items() if member is not msgspec.UNSET}
+        case AbstractSet():
+            return {*map(_with_durations, value)}
+        case list() | tuple():
+            return (*map(_with_durations, value),)
+    return value
 
 
 def _refusal(path: Path, mistake: str) -> TypeError:

@@ -11,6 +11,7 @@ from attrs import Factory, define
 from informer.cache.reflector_state import is_older
 from informer.codec import raw_json
 from informer.controller.failures import is_gone
+from informer.controller.writes.encoder import Body, plain_copy
 from informer.controller.writes.history import History, Record
 from informer.controller.writes.quarrel import Quarrel
 from informer.controller.writes.writer import Write, Writer
@@ -20,6 +21,7 @@ from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.core.tasks import create_task
 from informer.listerwatcher import timeouts
+from informer.models.reader import Reader
 
 T = TypeVar("T")
 
@@ -38,6 +40,7 @@ class RunWriter:
         resource: The resource of the run's object.
         object: The run's object, as the run got it.
         history: The memory of earlier runs for that object.
+        reader: That of the controller's model, if it has one.
         writes: The finished writes, oldest first.
         under_way: The calls that have not ended.
     """
@@ -47,6 +50,7 @@ class RunWriter:
     resource: Resource
     object: KubeObject | QuarantinedObject
     history: History
+    reader: Reader[Any] | None
     writes: list[Write] = Factory(list)
     under_way: set[asyncio.Task[Any]] = Factory(set)
 
@@ -54,6 +58,20 @@ class RunWriter:
     def finalizing(self) -> bool:
         """True in the run of a finalizer."""
         return self.object.metadata.deletion_timestamp is not None
+
+    def plain(self, resource: Resource, body: Body, *, applies: bool = False) -> dict[str, Any]:
+        """Return an author's values as JSON's; see `plain_copy`. A copy, since it is sent later and may be a shared template."""
+
+        def warn(text: str, same_as: object) -> None:
+            self.writer.warn_once(f"in a write to {resource}, {text}", (resource, same_as))
+
+        return plain_copy(body, self.writer.api, applies=applies, keys_of=self._keys_of, warn=warn)
+
+    def _keys_of(self, cls: type) -> Mapping[str, str] | None:
+        """A class is written as a model if it is a part of one, or if the controller has one."""
+        readers = (self.reader, *(informer.reader for informer in self.writer.informers()))
+        found = (keys for reader in readers if reader and (keys := reader.keys_of(cls)) is not None)
+        return next(found, None if self.reader is None else {})
 
     async def perform(self, key: str, call: Callable[[], Awaitable[T]]) -> T:
         """Wait for a call that writes. It goes on when the run is cancelled, or its result would be unknown."""

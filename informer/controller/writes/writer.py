@@ -16,7 +16,6 @@ from informer.client.lister_watcher import CallsApi
 from informer.codec import raw_json
 from informer.controller.failures import is_gone, replaced
 from informer.controller.leaderelection.elector import Leadership
-from informer.controller.writes.encoder import Body, plain_copy
 from informer.controller.writes.events import EventRecorder
 from informer.controller.writes.merge_patch import encode
 from informer.core.errors import ApiError, InformerError
@@ -123,14 +122,6 @@ class Writer:
         if (same_as or text) not in self._warned:
             self._warned.add(same_as or text)
             _log.warning("manager %s: %s", self.name, text)
-
-    def plain(self, resource: Resource, body: Body, *, applies: bool = False) -> dict[str, Any]:
-        """Return an author's values as JSON's; see `plain_copy`. A copy, since it is sent later and may be a shared template."""
-
-        def warn(text: str, same_as: object) -> None:
-            self.warn_once(f"in a write to {resource}, {text}", (resource, same_as))
-
-        return plain_copy(body, self.api, applies=applies, warn=warn)
 
     def caches(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers of a resource."""

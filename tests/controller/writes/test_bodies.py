@@ -18,10 +18,10 @@ import msgspec
 import pytest
 from kubernetes_asyncio.client import V1ConfigMap, V1ObjectMeta, V1ObjectReference
 
-from informer import Duration, Quantity
+from informer import Duration, Metadata, Quantity
 from informer.controller import Condition
 from tests.clients import CLIENTS
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, website, writes
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owners, website, writes
 
 
 class Text(str):
@@ -84,6 +84,7 @@ async def test_written_with_another_client(server):
 
 class Phase(enum.Enum):
     READY = "Ready"
+    FAILED = "Failed"
 
 
 @attrs.frozen
@@ -102,6 +103,10 @@ class Endpoint:
 class Limits(msgspec.Struct, rename="camel", omit_defaults=True):
     max_wait: object
     max_size: object = None
+
+
+class Row(msgspec.Struct, array_like=True, tag=True):
+    size: object
 
 
 CALLS = ["apply", "get_or_create", "patch", "patch_status"]
@@ -143,6 +148,8 @@ async def test_every_write_takes_the_same(server, call, caplog):
         "keys": ({80: Text("a"), True: 1.5, Phase.READY: "\udc80"}, {"80": "a", "true": 1.5, "Ready": "?"}),
         "attrs": ([Port(80)], [{"number": 80, "name": None}]),
         "struct": (Limits(Duration(seconds=1)), {"maxWait": "1s"}),
+        "enums": ({*Phase}, ["Failed", "Ready"]),
+        "row": (Row(Quantity(1000)), ["Row", "1k"]),
         "raw": (msgspec.Raw(b"[1]"), [1]),
         "client": (V1ObjectReference(api_version="v1", name=Quantity(1000)), {"apiVersion": "v1", "name": "1k"}),
     }
@@ -173,6 +180,18 @@ async def test_a_model_of_pydantic(server):
     assert await write(server, "apply", model(maxWait="10m")) == {"maxWait": "10m0s"}
 
 
+async def test_the_metadata_of_a_model(server):
+    """When a `Metadata` is written, what it leaves empty should neither remove finalizers nor keep a child from its owner."""
+    server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
+
+    async def act(_, context):
+        site = await context.patch({"metadata": Metadata(labels={"a": "b"})})
+        return site.metadata, await context.apply(CONFIG_MAPS, {"metadata": Metadata(name="c")})
+
+    metadata, child = await once(server, act)
+    assert (metadata.labels, metadata.finalizers, owners(child)) == ({"a": "b"}, ("a.test/f",), ["a"])
+
+
 NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
 
 
@@ -181,6 +200,12 @@ NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
     [
         ("apply", timedelta(minutes=10), "PT600S", r"spec.it is a timedelta.*informer\.Duration\.of"),
         ("apply", Limits(timedelta(1)), {"maxWait": "P1D"}, "spec.it.maxWait is a timedelta"),
+        (
+            "apply",
+            Limits(Endpoint("n", "i")),
+            {"maxWait": {"node_name": "n", "podIP": "i"}},
+            "spec.it.maxWait.node_name is",
+        ),
         ("apply", [NAIVE, NAIVE], ["2030-01-02T00:00:00"] * 2, r"spec.it\[0\] is a datetime without a time zone.*UTC"),
         ("patch_status", NAIVE, "2030-01-02T00:00:00", "status.it is a datetime without a time zone"),
         ("apply", [float("nan")], [None], r"spec.it\[0\] is NaN"),
