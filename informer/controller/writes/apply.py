@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
-import math
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from informer.controller.failures import DeletedError, replaced
 from informer.controller.names import name_set
 from informer.controller.writes import managed_fields, other_managers, ownership
+from informer.controller.writes.apply_request import ApplyRequest
 from informer.controller.writes.encoder import Body
 from informer.controller.writes.history import Record, Target
 from informer.controller.writes.merge_patch import encode
@@ -30,14 +30,8 @@ from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 
-# The clients would write JSON with escapes that a YAML reader refuses, such as those of an emoji; of another type they take bytes.
-_APPLY = "application/apply-patch+yaml; charset=utf-8"
-_ONLY_CREATE = "1"
-"""A version that no object has. The server ignores the version when an apply creates."""
 _EXACT_ATTEMPTS = 5
 """After so many conflicts the object is too busy for its version to be matched. Its owners are read instead."""
-_BLOCKING_REFUSALS = ("cannot set blockOwnerDeletion", "cannot set an ownerRef")
-_BLOCKING_RETRY_SECONDS = 600.0
 
 
 class Apply:
@@ -253,8 +247,25 @@ class Apply:
         """Make one attempt. Returns the present state, and False if the write was refused because `known` is out of date."""
         wanted = await self._wanted_owners()
         owners = await self._safe_owners(wanted, known, exact=exact)
+        request = ApplyRequest(
+            self._run,
+            self._resource,
+            self.key,
+            self._body,
+            self._manager,
+            self._preconditions,
+            exact=exact,
+            marks=self._needs_mark(known),
+            adopts=self._adopt is not False,
+        )
         try:
-            found = await self._send(await self._take_fields(known), owners, exact=exact)
+            taken = await self._take_fields(known)
+            if self._adds_owner and owners:
+                found = await request.send_blocking(
+                    taken, owners[0], partial(self._safe_owners, owners, taken, exact=exact)
+                )
+            else:
+                found = await request.send(taken, owners)
         except ApiError as error:
             if error.status == 422 and error.causes and (known or not exact):  # else it was to be created
                 raise await self._explained(error) from None
@@ -279,48 +290,6 @@ class Apply:
             if present := await self._read():
                 return other_managers.explain(error, present, self._manager, self._body)
         return error
-
-    async def _send(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
-        """Apply with `blockOwnerDeletion`, unless the server refuses that to this account, as OpenShift may."""
-        if not (self._adds_owner and owners):
-            return await self._request(known, owners, exact=exact)
-        run, now = self._run, asyncio.get_running_loop().time()
-        blocking: Reference = {**owners[0], "blockOwnerDeletion": True}
-        case = (run.resource, self._resource, known is not None)
-        refused = now - run.writer.blocking_refused.get(case, -math.inf) < _BLOCKING_RETRY_SECONDS
-        if refused and blocking not in references_of(known):
-            return await self._request(known, owners, exact=exact)
-        try:
-            return await self._request(known, [blocking], exact=exact)
-        except ApiError as error:
-            if error.status != 403 or not any(text in error.message for text in _BLOCKING_REFUSALS):
-                raise
-        found = await self._request(known, await self._safe_owners(owners, known, exact=exact), exact=exact)
-        run.writer.blocking_refused[case] = now
-        run.writer.warn_once(
-            f"the server refuses blockOwnerDeletion, so a foreground deletion of {run.resource} may not wait for what they own."
-            f" To fix it, allow `update` on {run.resource.plural}/finalizers, and `delete` on owned objects that exist already"
-        )
-        return found
-
-    async def _request(self, known: KubeObject | None, owners: list[Reference], *, exact: bool) -> KubeObject:
-        resource, metadata = self._resource, dict(self._body["metadata"])
-        if owners:
-            metadata["ownerReferences"] = owners
-        elif metadata.get("ownerReferences"):
-            del metadata["ownerReferences"]
-        if self._needs_mark(known):
-            metadata["annotations"] = {ownership.MARK: self._run.writer.name}
-        if known:
-            metadata["uid"] = known.uid
-        if exact:
-            metadata["resourceVersion"] = known.resource_version if known else _ONLY_CREATE
-        head = {"apiVersion": resource.api_version, "kind": await self._run.writer.kind_of(resource)}
-        body = encode({**head, **self._body, "metadata": metadata | self._preconditions})
-        # `FakeApiServer.role` tells by a creation without force that the operator adopts nothing.
-        force = known is not None or self._adopt is not False
-        query = {"fieldManager": self._manager, "force": str(force).lower()}
-        return await self._run.patch(resource, self.key, body, content_type=_APPLY, query=query)
 
     # ------------------------------------------------------------------ after the write
 
