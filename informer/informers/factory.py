@@ -86,13 +86,6 @@ def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str,
     return names
 
 
-def _reader(model: type[T], resource: Resource, decoding: _Decoding) -> Reader[T]:
-    reader = Reader(model, resource)
-    if decoding.metadata_only and (others := sorted({*reader.required} - {"apiVersion", "kind", "metadata"})):
-        raise ValueError(f"{reader.name} needs {others[0]}, and with metadata_only=True the objects have only metadata")
-    return reader
-
-
 class InformerFactory:
     """Informers that share a client, options and a lifetime; a bug in one ends them all.
 
@@ -299,7 +292,9 @@ class InformerFactory:
                 )
             return known[1]
 
-        reading = decoding if model is None else evolve(decoding, decode=_reader(model, resource, decoding))
+        reading = (
+            decoding if model is None else evolve(decoding, decode=Reader(model, resource, metadata_only=metadata_only))
+        )
         informer = self._make(selection, reading)
         informer.decode = decode
         if selection.widened() != selection:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import logging
 import types
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
-from typing import Annotated, Any, Self, TypeAlias, Union, get_args, get_origin
+from importlib import import_module
+from typing import Annotated, Any, Self, TypeAlias, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from attrs import Factory, define
@@ -64,30 +67,38 @@ class _Place:
     _alike: dict[str, str] = Factory(dict)  # by its folded form, each key of which there was no warning
 
     @classmethod
-    def of(cls, hints: tuple[Any, ...], name: str, known: dict[object, _Place]) -> _Place:
+    def of(cls, hints: tuple[Any, ...], name: str, known: dict[object, Any], config: Any) -> _Place:
         branches = [branch for hint in hints for branch in _branches(hint)]
         if timedelta in branches:
             warn_of_timedelta(name)
+        for n, branch in enumerate(branches):
+            if isinstance(branch, type) and dataclasses.is_dataclass(branch):
+                branches[n] = known.setdefault((branch, repr(config)), _as_model(branch, config))
         identity = tuple(map(id, branches)) if any(map(is_pydantic, branches)) else object()
         if identity in known:
-            return known[identity]
+            found: _Place = known[identity]
+            return found
         values = [branch for branch in branches if branch not in (None, type(None))]
         place = known[identity] = cls(any_of(OBJECT if is_pydantic(one) else of_hint(one) for one in values))
         place.is_union = any(len([*filter(lambda one: one is not type(None), _branches(hint))]) > 1 for hint in hints)
         place.nullable = _is_nullable(branches)
         below: dict[str, list[Any]] = {}
+        configs: dict[str, Any] = {}
         for model in filter(is_pydantic, branches):
             place.forbids_unknown |= model.model_config.get("extra") == "forbid"
             for attribute, info in model.model_fields.items():
                 for key, hint in _keys(model, attribute, info):
                     below.setdefault(key, []).append(hint)
                     place.attributes[key] = (model.__name__, attribute)
+                    configs[key] = model.model_config
                     place._alike |= {fold(key): key, fold(attribute): key}
                 if info.is_required() and _is_nullable(_branches(info.annotation)) and len(values) == 1:
                     place.required.add(next(_keys(model, attribute, info))[0])
-        place.members |= {key: cls.of((*one,), ".".join(place.attributes[key]), known) for key, one in below.items()}
+        place.members |= {
+            key: cls.of((*one,), ".".join(place.attributes[key]), known, configs[key]) for key, one in below.items()
+        }
         if items := [item for branch in branches for item in _items(branch)]:
-            place.each = cls.of((*items,), name, known)
+            place.each = cls.of((*items,), name, known, config)
         return place
 
     def prepare(self, raw: Raw) -> Raw:
@@ -157,6 +168,18 @@ def _branches(hint: Any) -> list[Any]:
     return [hint]
 
 
+def _as_model(cls: Any, config: Any) -> Any:
+    """Return a model in place of a dataclass, which pydantic reads as one: by the configuration of the model around it."""
+    with suppress(Exception):  # pydantic still reads it
+        hints, declared = get_type_hints(cls, include_extras=True), {}
+        for one in dataclasses.fields(cls):
+            without_default = ... if one.default_factory is dataclasses.MISSING else None
+            declared[one.name] = hints[one.name], without_default if one.default is dataclasses.MISSING else one.default
+        create, config = import_module("pydantic").create_model, getattr(cls, "__pydantic_config__", config)
+        return create(cls.__name__, __config__=config, **declared)
+    return cls
+
+
 def _is_nullable(branches: Sequence[Any]) -> bool:
     return any(one in (None, type(None), Any, object) or None in get_args(one) for one in branches)
 
@@ -198,7 +221,7 @@ class Pydantic(Shape):
             names = [name for name, info in model.model_fields.items() if "ForwardRef" in repr(info.annotation)]
             where = ".".join([model.__name__, *names[:1]])
             raise TypeError(f"the type of {where} cannot be resolved: {str(error).splitlines()[0]}") from None
-        return cls(OBJECT, model, _Place.of((model,), model.__name__, {}))
+        return cls(OBJECT, model, _Place.of((model,), model.__name__, {}, {}))
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         details: list[Any] = []

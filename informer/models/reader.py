@@ -42,30 +42,32 @@ class Reader(Generic[T]):
 
     Attributes:
         name: The model's.
-        required: The top-level keys without which no object fits.
 
     Raises:
         TypeError: The model cannot work; names the attribute.
+        ValueError: It needs more than the metadata, and `metadata_only` says that the objects have no more.
     """
 
-    def __init__(self, model: type[T], resource: Resource) -> None:
+    def __init__(self, model: type[T], resource: Resource, *, metadata_only: bool = False) -> None:
         self._shortcut: Callable[[bytes], T] | None = None
         self._shapes = Shapes(self._forget_shortcut)
         self._shape = shape = self._shapes.of_model(model)
         self.name: str = model.__name__
         if isinstance(shape, Class):
             keys = [member.key for member in shape.members]
-            self.required = [one.key for one in shape.members if one.must_be_there]
+            required = [one.key for one in shape.members if one.must_be_there]
         else:
             assert isinstance(shape, Pydantic)
             keys = [*shape.place.members]
-            self.required = [
-                info.alias or name for name, info in shape.model.model_fields.items() if info.is_required()
-            ]
+            required = [info.alias or name for name, info in shape.model.model_fields.items() if info.is_required()]
+        if metadata_only and (others := sorted({*required} - {"apiVersion", "kind", "metadata"})):
+            raise ValueError(
+                f"{self.name} needs {others[0]}, and with metadata_only=True the objects have only metadata"
+            )
         # Items of a built-in kind lack these in a LIST (kubernetes#3030). The clients' own classes have None there.
         known = {"apiVersion": resource.api_version, "kind": resource.kind or built_in_kind(resource)}
         head = {key: value for key, value in known.items() if value and key in keys and not is_generated(model)}
-        self._head = json.dumps(head)[:-1].encode() + b"," if head else b""
+        self._head, self._metadata_only = json.dumps(head)[1:-1].encode(), metadata_only
 
     def __call__(self, obj: KubeObject) -> ModelledObject:
         """Return the object together with its instance; raises as `read`."""
@@ -77,8 +79,12 @@ class Reader(Generic[T]):
         Raises:
             UnfitError: The object does not fit.
         """
-        # Of two equal keys the later one counts, so what the object has itself wins.
-        raw = self._head + obj.raw.lstrip()[1:] if self._head else obj.raw
+        raw = obj.raw
+        if (
+            self._head
+        ):  # of two equal keys the later one counts: the object's own, unless that says PartialObjectMetadata
+            own = raw.strip()[1:-1]
+            raw = b"{%b,%b}" % ((own, self._head) if self._metadata_only else (self._head, own))
         if isinstance(self._shape, Class):
             shortcut = self._shortcut or self._make_shortcut()
             try:

@@ -315,3 +315,13 @@ async def test_writing_a_class_beside_the_model(server: FakeApiServer) -> None:
         await manager.stop()
         await running
     assert server.objects(WEBSITES)[0]["status"] == {"readyReplicas": 0, "lastWait": "1h0m0s", "podIP": "1"}
+
+
+async def test_the_kind_with_metadata_only(server: FakeApiServer) -> None:
+    """When a model declares its kind and the server sends only metadata, the objects should still be of that kind."""
+    model = make("attrs", api_version=(str, REQUIRED), kind=(Literal["Website"], REQUIRED))
+    server.create(WEBSITES, website())
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        sites = factory.informer(WEBSITES, model=model, metadata_only=True)
+        await factory.wait_for_sync()
+        assert sites.lister["shop/a"] == model(api_version="example.test/v1", kind="Website")

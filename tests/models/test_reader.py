@@ -438,6 +438,29 @@ def test_a_missed_key(library: str, caplog: pytest.LogCaptureFixture) -> None:
     assert "msgspec.field(name='podIP'), pydantic.Field(alias='podIP')" in text
 
 
+def test_a_dataclass_in_pydantic(caplog: pytest.LogCaptureFixture) -> None:
+    """When pydantic reads a dataclass by its own naming, null should be absent, and a missed key should get the warning."""
+    status = make(
+        "dataclass", "Status", pod_ip=(str, ""), node_name=(str, ""), size=(int, 1), zone=(str | None, REQUIRED)
+    )
+    value = {"pods": [{"podIP": "lost", "nodeName": "n", "size": None}]}
+    reader = Reader(make("pydantic", pods=(list[status], REQUIRED)), THINGS)
+    assert reader.read(thing(value)).pods == [status(node_name="n", zone=None)]
+    (text,) = warnings(caplog)
+    assert text.startswith("Status.pod_ip reads the key 'podIp', but an object has 'podIP'")
+
+
+@dataclasses.dataclass
+class Chain:
+    next_link: Chain | list[Chain] | None = None
+
+
+def test_a_dataclass_in_pydantic_that_contains_itself() -> None:
+    """When such a dataclass contains itself, it should be read at every depth."""
+    model = make("pydantic", it=(Chain, REQUIRED))
+    assert read(model, {"it": {"nextLink": [{"nextLink": {}}]}}).it == Chain([Chain(Chain())])
+
+
 @own_naming
 def test_a_timedelta_of_another_library(library: str, caplog: pytest.LogCaptureFixture) -> None:
     """When msgspec or pydantic would read a timedelta as ISO 8601, it should stay so, and a warning should name Duration."""

@@ -149,7 +149,10 @@ class Pool:
 
 
 async def models(manager: Manager, resource: Resource) -> None:
-    async def of_a_pool(pool: Pool, context: Context) -> None: ...
+    async def of_a_pool(pool: Pool, context: Context) -> None:
+        await context.patch_status(pool)
+        await context.patch_status(pool.wait)  # type: ignore[arg-type]
+
     async def of_an_object(obj: KubeObject, context: Context) -> None: ...
 
     pools = manager.factory.informer(resource, model=Pool)
