@@ -22,7 +22,7 @@ def create_task(coroutine: Coroutine[Any, Any, T], *, name: str | None = None) -
 class TaskGroup(asyncio.TaskGroup):
     """A group whose tasks begin as those of `create_task`."""
 
-    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override]
+    def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override, unused-ignore]
         """Create a task in this group."""
         return _start_later(partial(super().create_task, **options), coro)
 

@@ -45,7 +45,7 @@ def test_impossible_timeout(seconds: float) -> None:
         InformerOptions(request_timeout=seconds)
 
 
-@pytest.mark.parametrize("scope", [{"namespace": "other"}, {"label_selector": "none"}, {"shard": Shard(0, 1000)}])
+@pytest.mark.parametrize("scope", [{"namespace": "other"}, {"label_selector": "app=db"}, {"shard": Shard(0, 1000)}])
 async def test_nothing_matches(scope: dict[str, Any]) -> None:
     """When a stream brings only what is filtered out, it should go on, before and after its list is complete."""
     foreign = [faults.Wait(5), event("ADDED", widget())] * 15
