@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 from collections.abc import Iterator, Sequence
 from typing import BinaryIO
@@ -23,7 +24,9 @@ _BEGINNING = re.compile(
     rb"|\[?(?:INFO|WARN|ERROR|DEBUG)|[Ee]rror:|[Ff]ailed to |\s*$)"
 )
 _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
-_DECORATION = re.compile(r"\x1b\[[0-9;]*m|^│ |(?<! ) *│\r?$", re.MULTILINE)  # colours, and the frame of k9s
+_FRAME = re.compile(r"^│ |(?<! ) *│\r?$", re.MULTILINE)  # of k9s
+_COLOUR = re.compile(rb"\x1b\[[0-9;]*[mK]")
+_LONE_RETURN = re.compile(rb"\r(?=[^\r\n])")
 _SPACE = " \t\r\n│".encode()
 _KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
 _KEYWORD = max(map(len, _KEYWORDS))
@@ -50,13 +53,14 @@ class Log:
         log = cls()
         seen: set[int] = set()  # a controller repeats its error every few seconds
         for record in log._records(stream):
-            text = _DECORATION.sub("", record.decode("utf-8", "replace"))
+            text = _FRAME.sub("", record.decode("utf-8", "replace"))
             if (digest := hash(_TIME.sub("", text))) not in seen:
                 if len(seen) >= _REMEMBERED:
                     seen.clear()
-                seen.add(digest)
                 if clues := decoders.read(text):
                     log._add(clues)
+                if not (clues and _TIME.search(clues.value or "")):  # the digest lacks such a value
+                    seen.add(digest)
         return log
 
     def _add(self, clues: Clues) -> None:
@@ -91,11 +95,13 @@ class Log:
     def _lines(self, stream: BinaryIO) -> Iterator[tuple[bytes, Sequence[bytes]]]:
         """Each line, with the keywords that its block of lines has: mostly none or one, which saves half of the time."""
         rest, tail, too_long = b"", b"", False
-        while block := stream.read(_BLOCK) or (rest and b"\n"):
+        blocks = _as_utf8(stream)
+        while block := next(blocks, b"") or (rest and b"\n"):
             if too_long:
                 _, end, block = block.partition(b"\n")
                 too_long = not end
             whole, end, rest = (rest + block).rpartition(b"\n")
+            whole = _LONE_RETURN.sub(b"\n", _COLOUR.sub(b"", whole))
             flat = tail + whole.translate(None, _SPACE)
             keywords, tail = [word for word in _KEYWORDS if word in flat], flat[-_KEYWORD:]
             for line in whole.split(b"\n") if end else ():
@@ -106,3 +112,14 @@ class Log:
             if len(rest) > MAX_LINE:
                 self.skipped += 1
                 rest, too_long = b"", True
+
+
+def _as_utf8(stream: BinaryIO) -> Iterator[bytes]:
+    """The blocks of a stream, none of them empty. Windows PowerShell's `>` writes UTF-16."""
+    block = stream.read(_BLOCK)
+    wide = block.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    decoder = codecs.getincrementaldecoder("utf-16")("replace")
+    while block:
+        if converted := decoder.decode(block).encode() if wide else block:
+            yield converted
+        block = stream.read(_BLOCK)

@@ -137,6 +137,25 @@ def test_a_whole_log() -> None:
     assert errors_in(f"{first}\n{second}\n") == errors_in(log)
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_as_other_tools_write_it(encoding: str, end: str) -> None:
+    """When a log has a byte order mark, other line ends and grep's colours, it should give the same errors."""
+    lines = [f'{LIST}time: invalid duration "{value}"' for value in ("bientôt", "soon")]
+    text = end.join(["\ufeff", *["a line \U0001f600"] * 8000, *lines, ""])
+    for word in ("invalid", "Shop"):
+        text = text.replace(word, f"\x1b[01;31m\x1b[K{word}\x1b[m\x1b[K")
+    expected = [Clues("duration", "string", value, **SHOP) for value in ("bientôt", "soon")]
+    assert Log.read(io.BytesIO(text.encode(encoding))).errors == expected
+
+
+def test_values_that_look_like_the_time_of_a_line() -> None:
+    """When two errors differ only in a value that is a time of day, both should count."""
+    values = ["00:10:00.0", "00:20:00.0"]
+    log = "".join(f'time: invalid duration "{value}"\n' for value in values)
+    assert [clues.value for clues in errors_in(log)] == values
+
+
 def test_limits() -> None:
     """When lines are too long or errors too many, it should count that, and hold no more than a few lines."""
     lines = [b"time: invalid duration " + b"x" * size + b"\n" for size in (MAX_LINE, 8 * MAX_LINE)]
