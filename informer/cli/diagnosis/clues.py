@@ -50,7 +50,7 @@ class Clues:
         group: of that kind.
         owner: the name of a type or controller, which may be that of the kind or of the field.
         near: a few bytes of the object before and after the place at which jsoniter has stopped.
-        guess: all names in jsoniter's error, of which the trail has the only certain one.
+        guess: a name for each struct in jsoniter's error, of which the trail has the only certain one.
     """
 
     fault: str = ""

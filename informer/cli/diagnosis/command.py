@@ -35,7 +35,7 @@ Plan: TypeAlias = dict[Resource, list[tuple[Clues, bool]]]
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Returns the exit code: 0 nothing is bad, 1 bad objects, 2 nothing is bad in what could be listed.
+    """Returns the exit code: 0 nothing is bad, 1 bad objects, 2 nothing is bad, but the search is not complete.
 
     Raises:
         CommandError: no error is understood, or it could not look.
@@ -56,7 +56,7 @@ async def run(options: argparse.Namespace) -> int:
     for note in _notes(log, search):
         print(f"note: {note}", file=sys.stderr)
     total = search.total
-    return 1 if total.bad or total.unidentifiable else 2 if search.not_listed else 0
+    return 1 if total.bad or total.unidentifiable else 2 if search.not_listed or log.more else 0
 
 
 def _read(text: str) -> Log:
@@ -251,7 +251,8 @@ def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
     summary = f"searched {render.count(total.checked, 'object')} of {what} in {search.where}: {result}"
     summary += f", {possible:,} possible" * bool(possible)
     summary += f"; {len(search.not_listed):,} could not be listed" * bool(search.not_listed)
-    yield style("bad" if total.bad else "changed" if possible or search.not_listed else "good", summary)
+    summary += "; more errors were not searched for" * log.more
+    yield style("bad" if total.bad else "changed" if possible or search.not_listed or log.more else "good", summary)
 
 
 def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Mapping[str, Any]:
@@ -278,6 +279,7 @@ def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Map
             ],
             "notListed": search.not_listed,
             "skippedLines": log.skipped,
+            "moreErrors": log.more,
         }
     )
 

@@ -1,8 +1,8 @@
 """Decides whether the values at a place are bad, possible or good.
 
 Go says little, so a good value may fit an error as well as the bad one. No single sign is trusted but a whole trail in a known kind:
-each gives a point, and two make a value bad. A place is judged without regard to the others, or the next best would be accused
-once the bad one is fixed.
+each gives a point, and two make a value bad if they single out its place. A place is judged without regard to the others, or the
+next best would be accused once the bad one is fixed.
 """
 
 from __future__ import annotations
@@ -138,9 +138,10 @@ class Evidence:
         usual = not peers.right and peers.alike + peers.other > 1
         if usual and not by_schema and not clues.of_text and clues.fault != "absent":
             return Verdict.GOOD
+        by_name = self._name_agrees(place.steps)
         points = (
             by_schema
-            + self._name_agrees(place.steps)
+            + by_name
             + self._peers_agree(peers)
             - usual
             + (place.trail in {Trail.LOOSE, Trail.EXACT} or (place.trail is Trail.END and self._only_one(place.steps)))
@@ -149,10 +150,20 @@ class Evidence:
         )
         if place.stance is Stance.ASKS:
             return Verdict.POSSIBLE if points >= _BAD else Verdict.GOOD
-        specific = place.trail is not Trail.NONE or clues.value is not None
-        if points >= _BAD and (specific or self.kind_known or by_schema >= _BAD):
+        if points >= _BAD and (quoted or self._singles_out(place, by_schema, by_name)):
             return Verdict.BAD
+        specific = place.trail is not Trail.NONE or clues.value is not None
         return Verdict.POSSIBLE if points > 0 or (specific and not usual) else Verdict.GOOD
+
+    def _singles_out(self, place: Place, by_schema: int, by_name: int) -> bool:
+        """False when all signs would be the same for a good value in another field or kind, however many they are."""
+        clues = self.suspects.clues
+        if clues.guess and not clues.exact_value:  # one name of jsoniter, which any struct may have
+            return place.stance is Stance.REFUSES or by_name >= _BAD
+        if self.kind_known or place.trail is not Trail.NONE or by_schema >= _BAD:
+            return True
+        # Another program may take `1w` for its timeout. Only the name of an enum comes from the error.
+        return clues.value is not None and bool(by_schema or (by_name and clues.fault == "enum"))
 
     def _is_quoted(self, objects: Iterable[bytes], values: Iterable[bytes]) -> bool:
         """True when jsoniter's excerpt is from one of the objects, and it has stopped in one of the values."""

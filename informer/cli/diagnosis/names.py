@@ -34,7 +34,9 @@ _LINK = re.compile(
 _SERDE_PATH = re.compile(r"\b(?:items\[[0-9]+\]\.)?((?:spec|status)(?:\.[\w/-]+|\[[0-9]+\])*): $")
 # `v1.Pool.Spec: v1.PoolSpec.Size:`, or before 2018 `v1.Pool: Spec: v1.PoolSpec: Size:`.
 _JSONITER_START = re.compile(r"\b\w{1,63}\.[A-Z]\w{0,99}(?:\.[A-Z]\w{0,99}:|:\s(?:Items|Spec|Status):)")
-_JSONITER_NAME = re.compile(r"(?:\.[A-Z]\w{0,99}\.|:\s{1,9})(?!Read[A-Z])([A-Z]\w{0,99})(?=:)")
+_GO_FIELD = r"(?!Read[A-Z])[A-Z]\w{0,99}"
+# In each struct jsoniter first lists the fields that it has tried after the error, and then the right one.
+_JSONITER_NAME = re.compile(rf"(?:\.[A-Z]\w{{0,99}}\.|:\s{{1,9}})({_GO_FIELD})(?=:)(?!:\s{{1,9}}{_GO_FIELD}:)")
 _JSONITER_NEAR = re.compile(r"#10 byte of \.\.\.\|([^\n]{10})([^\n]{1,10}?)\|\.\.\.")
 _REACH = 2000  # characters before the error in which its trail can stand
 
@@ -112,7 +114,6 @@ def with_place(clues: Clues, text: str, start: int) -> Clues:
     if chain := _CHAIN.search(text, start):
         clues = _with_chain(clues, text[chain.end() : chain.end() + 10 * _REACH])
     elif not clues.trail and (first := _JSONITER_START.search(before)):
-        # jsoniter also lists fields that it has tried after the error, before the right one.
         fields = tuple(_JSONITER_NAME.findall(before, first.start()))
         near = _JSONITER_NEAR.search(text, start)
         clues = evolve(clues, trail=fields[-1:], guess=fields, near=near and (near[1], near[2]))

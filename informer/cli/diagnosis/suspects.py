@@ -225,7 +225,9 @@ class Suspects:
         if named[0]:
             return steps, Trail.END
         maps = all(isinstance(parents[n].get("additionalProperties"), Mapping) for n in left_out)
-        return steps, Trail.EXACT if maps and not declared else Trail.LOOSE
+        # A name of jsoniter that the path lacks may be an embedded struct, or the way to another field.
+        whole = len(named) >= len(clues.guess) - (clues.guess[:1] == ("Items",))
+        return steps, Trail.EXACT if maps and whole and not declared else Trail.LOOSE
 
     def _general(self, path: Path, keys: Sequence[int]) -> Steps:
         """The path with `[*]` for list indexes, for the keys of the schema's maps, and at the given positions."""

@@ -12,6 +12,7 @@ import pytest
 
 from informer import Resource
 from informer.cli.diagnosis import survey
+from informer.cli.diagnosis.log import MAX_ERRORS
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
 
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.usefixtures("kubeconfig")
 SHOPS = Resource("shop.test", "v1", "shops", kind="Shop")
 LIST = "failed to list *v1beta1.NodePool: "
 WEEK = 'time: unknown unit "w" in duration "1w"'
+ITER, NO_INTEGER = "v1beta1.NodePool.Spec: v1beta1.NodePoolSpec.", "readUint32: unexpected character: ?, error fou"
 QUANTITY = "quantities must match the regular expression"
 TEXT, ANY = {"type": "string"}, {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
 
@@ -172,6 +174,15 @@ async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer
     [
         (WEEK, [{"keep": "1w"}, {"keep": "1h"}], "spec.keep"),
         (LIST + WEEK, [{"keep": "1w"}], "spec.keep"),
+        (WEEK, [{"timeout": "1w"}, {"timeout": "1h"}, {"timeout": "5m"}], "spec.timeout"),
+        (
+            f"{ITER}Quota: v1.Quota.Limits: {NO_INTEGER}",
+            [{"limits": {"cpu": "100m"}}, {"limits": {"cpu": 1}}],
+            "spec.limits.cpu",
+        ),
+        (f"{ITER}Service: v1.Service.Port: {NO_INTEGER}", [{"port": "http"}], "spec.port"),
+        (f"{ITER}Limits: Cpu: {NO_INTEGER}", [{"limits": {"cpu": "100m"}}], "spec.limits.cpu"),
+        (f"{ITER}Port: {NO_INTEGER}", [{"probe": {"port": "http"}}, {"probe": {"port": 80}}], "spec.probe.port"),
         (go("object", "spec.name", "string"), [{"name": {"a": "b"}}], "spec.name"),
         (
             LIST + "json: cannot unmarshal string into Go value of type int",
@@ -229,6 +240,14 @@ async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypa
     assert found.out.endswith("searched 2 objects of 2 resources in the whole cluster: 2 bad\n")
     assert "note: skipped 2 lines of more than 1 MB" in found.err
     assert (await cli("scan", "--error", LIST + WEEK, "-n", "clusters")).code == 0
+
+
+async def test_more_errors_than_are_searched_for(server: FakeApiServer, cli: Cli) -> None:
+    """When the error of the bad object is beyond the limit, it should not call the cluster clean."""
+    server.create(NODEPOOLS, pool("a", "1w"))
+    log = "".join(f'{LIST}time: invalid duration "x{number}"\n' for number in range(MAX_ERRORS)) + LIST + WEEK
+    found = await cli("scan", "--error", log, "-o", "json")
+    assert (found.code, found.json["moreErrors"]) == (2, True)
 
 
 async def test_more_bad_objects_than_are_kept(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
