@@ -92,6 +92,14 @@ class EvictionMetrics:
             self._resumed.observe(self._throttle.now() - since)
 
 
+@frozen
+class PartOfKey:
+    """A key of the throttle with a wait of its own. `eviction_blocked_keys` counts all parts of a whole as one."""
+
+    whole: Hashable
+    part: Hashable
+
+
 @frozen(eq=False)
 class _Gauges:
     """Gauges that are computed at each scrape, so that they are right after a restart and without nodes that left."""
@@ -103,5 +111,6 @@ class _Gauges:
 
         blocked = [denied for denied in self.throttle.snapshot() if denied.refusal is not None]
         oldest = max((denied.blocked_for for denied in blocked), default=0.0)
-        yield GaugeMetricFamily("eviction_blocked_keys", "Keys whose last attempt was refused.", value=len(blocked))
+        keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
+        yield GaugeMetricFamily("eviction_blocked_keys", "Keys whose last attempt was refused.", value=len(keys))
         yield GaugeMetricFamily("eviction_oldest_block_seconds", "Longest time a key has been refused.", value=oldest)

@@ -213,7 +213,7 @@ class Drainer:
             progress = evolve(progress, problem=str(error), failed=reader.failures.needs_human)
         if progress.blocked:
             reader.emptied_at = None
-        if reader.emptied_at is not None:
+        if reader.emptied_at is not None and not (error and reader.stale):  # it may have been uncordoned since
             if volume_limit is None:
                 return self._detach(drain, progress, reader.emptied_at + self._volume_limit, deadline)
             return self._detach(drain, progress, reader.emptied_at + volume_limit, Deadline())

@@ -16,7 +16,7 @@ from eviction.drains.cluster import MAX_REFUSALS, Client, run_all
 from eviction.drains.node_state import NodeState, PodState
 from eviction.drains.turns import Turns
 from eviction.evict import Outcome
-from eviction.metrics import EvictionMetrics
+from eviction.metrics import EvictionMetrics, PartOfKey
 from eviction.refusal import Refusal, RefusalKind
 from eviction.throttle import EvictionThrottle
 
@@ -31,7 +31,7 @@ _ANY_KEY: Final = object()
 class Evictor:
     """Evicts the pods of all nodes of a `Drainer`.
 
-    The throttle says how long a refusal lasts, and shows it in the gauges. Its keys are budgets, and pods for other refusals.
+    The throttle says how long a refusal lasts, and shows it in the gauges. Its keys are budgets; see `_key` for other refusals.
 
     Args:
         client: Sends the evictions.
@@ -79,7 +79,7 @@ class Evictor:
             reason = "" if place is None else turns.reason(state, place)
             for pod in pods:
                 pod.waits_for = reason
-        self._keep_keys(state, {_key(pod) for pod in state.pending() if pod.refusal is not None})
+        self._keep_keys(state, {_key(state, pod) for pod in state.pending() if pod.refusal is not None})
         times = (self._now() if state.name in one.ask else one.due.get(state.name) for one in decisions.values())
         return min((time for time in times if time is not None), default=math.inf)
 
@@ -96,7 +96,7 @@ class Evictor:
             async with at_once, self._slots:
                 if (paused := self._throttle.peek(_ANY_KEY)) is not None:
                     pod.retry_at, pod.refusal = self._now() + paused.retry_in, pod.refusal or paused.refusal
-                elif pod.leaving_since is None and not pod.gone:
+                elif pod.leaving_since is None and not (pod.gone or pod.objection):
                     await self._ask(state, place, pod)
                 pod.in_flight = False
 
@@ -148,8 +148,8 @@ class Evictor:
             keys.add(place)
             pod.retry_at, queue.probe_at = now + MIN_GAP, now + self._wait(place, refusal)
             return
-        keys.add(_key(pod))
-        wait = self._wait(_key(pod), refusal)
+        keys.add(key := _key(state, pod))
+        wait = self._wait(key, refusal)
         if pod.leaving_since is not None:
             wait = max(self._throttle.interval, PATIENCE_SECONDS)  # a webhook may accept it, and never delete the pod
         pod.retry_at = now + (1.0 if 0 < pod.unauthorized < MAX_REFUSALS else wait)
@@ -182,7 +182,12 @@ class Evictor:
             self._keys[state.name] = keys
 
 
-def _key(pod: PodState) -> Hashable:
-    """Return the throttle's key for the last refusal of a pod."""
-    budget = pod.refusal and pod.refusal.budget
-    return (pod.ref.namespace, budget) if budget else pod.ref.uid
+def _key(state: NodeState, pod: PodState) -> Hashable:
+    """Return the throttle's key for the last refusal of a pod, unless it waits in the queue of a budget.
+
+    Each pod has a wait of its own. The gauge counts one that a webhook holds, and the others by node and known budget.
+    """
+    if pod.held_by_webhook:
+        return pod.ref.uid
+    whole = (state.name, pod.ref.namespace, *pod.budgets) if len(pod.budgets) == 1 else state.name
+    return PartOfKey(whole, pod.ref.uid)

@@ -81,6 +81,7 @@ class PodState:
         budgets: The names of the budgets whose headroom it needs.
         waits_for: Why its budget does not let it go; empty if that is not known.
         asked: An eviction was sent. From then on it is followed by its uid, whatever becomes of its labels.
+        taken_over: A webhook may have taken its last eviction over: no budget has refused that.
         in_flight: An eviction is under way, or about to be sent.
         refusal: The last refusal of its eviction.
         answered_at: When a webhook or a budget last had its say about it.
@@ -103,6 +104,7 @@ class PodState:
     budgets: frozenset[str] = frozenset()
     waits_for: str = ""
     asked: bool = False
+    taken_over: bool = False
     in_flight: bool = False
     refusal: Refusal | None = None
     answered_at: float = -math.inf
@@ -227,7 +229,7 @@ class NodeState:
 
     def on_attempt(self, pod: PodState) -> None:
         """Note that an eviction is sent. Its effects may arrive before the answer: other labels, or a replacement."""
-        pod.asked = True
+        pod.asked = pod.taken_over = True
         if pod.controller_uid:
             self._returns[pod.controller_uid] = pod.returns + 1
 
@@ -242,6 +244,7 @@ class NodeState:
         # Of several failures in a row the first is reported: their texts differ in ports and times.
         if not (pod.refusal and refusal.kind is pod.refusal.kind is RefusalKind.TRANSIENT):
             pod.refusal = refusal
+        pod.taken_over = not pod.held_by_budget
         pod.unauthorized = pod.unauthorized + 1 if refusal.kind is RefusalKind.FORBIDDEN else 0
         if refusal.kind not in UNANSWERED and not pod.unauthorized:
             pod.answered_at = now
@@ -273,7 +276,7 @@ class NodeState:
             known.last = (pod.critical or rules.is_last(labels)) and not finished
         if meta.deletion_timestamp is None:
             # A webhook that takes an eviction over may orphan the pod. Behind a budget's refusal, a person has done it.
-            if not known.asked or (known.held_by_budget and not known.in_flight) or known.objection:
+            if not known.taken_over or known.objection:
                 lost = losses(pod, force=rules.force, delete_emptydir_data=rules.delete_emptydir_data)
                 objections = [_DAEMON] if refused_daemon else [f"{what}: {flag}=True evicts it" for what, flag in lost]
                 known.objection = _RETURNS if known.returns >= _MAX_RETURNS else "; ".join(objections)

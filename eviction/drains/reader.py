@@ -80,6 +80,7 @@ class NodeReader:
             if cluster.is_missing(self.state.name, error):
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
+            self.stale |= was_stale
             return None
         except asyncio.CancelledError:
             self.stale |= was_stale or self.emptied_at is None

@@ -97,7 +97,7 @@ class Turns:
         if known is None or known.trouble:
             return known.trouble if known else ""
         if self.queues[place].first is not state or (known.budget.headroom and self._first_unread() < state.rank):
-            return f"waits for its turn at disruption budget {place[1]}"
+            return f"disruption budget {place[1]} allows no disruption on this node yet: waits for its turn"
         if known.budget.headroom is None:
             return ""
         return f"disruption budget {place[1]} allows no disruption until another of its pods is ready"

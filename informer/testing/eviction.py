@@ -154,9 +154,21 @@ class FakeEvictions:
 
 
 def budget(
-    name: str, match_labels: Mapping[str, str], *, allowed: int, healthy: int = 2, namespace: str = "default"
+    name: str,
+    match_labels: Mapping[str, str],
+    *,
+    allowed: int,
+    healthy: int = 2,
+    expected: int | None = None,
+    namespace: str = "default",
 ) -> dict[str, Any]:
-    """A PodDisruptionBudget whose status has been observed: for `server.create(BUDGETS, ...)`."""
+    """A PodDisruptionBudget whose status has been observed: for `server.create(BUDGETS, ...)`.
+
+    `expected` counts its pods, healthy or not. By default a closed budget lacks one pod, and so can open by itself. With
+    `expected=healthy` it cannot, and a drain asks each of its pods at once.
+    """
+    if expected is None:
+        expected = healthy + (allowed == 0)
     return {
         "metadata": {"name": name, "namespace": namespace},
         "spec": {"minAvailable": healthy - allowed, "selector": {"matchLabels": dict(match_labels)}},
@@ -165,7 +177,7 @@ def budget(
             "disruptionsAllowed": allowed,
             "currentHealthy": healthy,
             "desiredHealthy": healthy - allowed,
-            "expectedPods": healthy,
+            "expectedPods": expected,
         },
     }
 

@@ -182,7 +182,10 @@ async def test_interrupted_at_a_terminal(
 
     def on_output() -> None:
         screen.extend(os.read(ours, 65536))
-        if b"n1  1 pod left: waits for its turn at disruption budget web" in screen and b"n0  1 pod left" in screen:
+        if (
+            b"n1  1 pod left: disruption budget web allows no disruption on this node" in screen
+            and b"n0  1 pod left" in screen
+        ):
             seen.set()
 
     asyncio.get_running_loop().add_reader(ours, on_output)

@@ -199,7 +199,7 @@ async def _(names: dict[str, Any]) -> None:
             patch.setenv("KUBECONFIG", str(server.kubeconfig(Path(folder, "kubeconfig"))))
             await names["retire"](["node-2"])
             assert [one["metadata"]["name"] for one in server.objects(PODS)] == ["agent", "web-1"]
-            server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
+            server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0, expected=2))
             with pytest.raises(DrainError) as raised:
                 await names["retire"](["node-1", "node-2", "node-9"])
         assert [f"{raised.value}\n"] == blocks("eviction", "text")

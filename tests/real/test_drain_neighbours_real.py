@@ -254,9 +254,8 @@ async def test_what_a_pod_waits_for(pool: Pool) -> None:
     await pool.budget("web", 1)
     draining = Draining(pool.cluster.client, [first, second])
     one = await draining.reports(first, lambda one: one.evicted and len(one.blocked) == 2)
-    await draining.reports(
-        second, lambda two: {*two.blocked.values()} == {"waits for its turn at disruption budget web"}
-    )
+    waits = "disruption budget web allows no disruption on this node yet: waits for its turn"
+    await draining.reports(second, lambda two: {*two.blocked.values()} == {waits})
     await draining.cancel()
     assert sorted(one.blocked.values()) == [
         "disruption budget single allows no disruption even with all its pods ready: add a replica or lower its minAvailable",

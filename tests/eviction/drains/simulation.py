@@ -188,7 +188,8 @@ class Simulation(FakeApiServer):
         """Create or change the budget of an app."""
         self._replaced_after[app] = replaced_after
         if app not in self._allowed:
-            self.create(self.evictions.budgets, budget(app, {"app": app}, allowed=max_unavailable, healthy=100))
+            made = budget(app, {"app": app}, allowed=max_unavailable, healthy=100, expected=100)
+            self.create(self.evictions.budgets, made)
         self._allowed[app] = max_unavailable
         self._count(app, 0)
 

@@ -9,12 +9,23 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
+from prometheus_client import CollectorRegistry
 
-from eviction import BudgetIndex, Deadline, Drainer, EvictionThrottle, NodeProgress, drain, evict_node, pods_to_evict
+from eviction import (
+    BudgetIndex,
+    Deadline,
+    Drainer,
+    EvictionMetrics,
+    EvictionThrottle,
+    NodeProgress,
+    drain,
+    evict_node,
+    pods_to_evict,
+)
 from eviction.drains.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import InformerFactory, Resource
 from informer.testing import faults, match
-from informer.testing.eviction import BUDGETS
+from informer.testing.eviction import BUDGETS, budget
 
 from .simulation import DELETED_AFTER, EVICTION, MIGRATED_AFTER, NODES, PODS, Simulation
 from .test_commands import BROKEN, NEVER, failure, logged
@@ -46,6 +57,26 @@ async def test_a_person_orphans_a_blocked_pod(server: Simulation, api: Any) -> N
     server.later(5, lambda: server.edit(pod, labels={}, ownerReferences=[]))
     assert "without a controller" in str(await failure(api, "n0", pod_selector="app"))
     assert server.evicted == []
+
+
+async def test_a_person_relabels_a_blocked_pod(server: Simulation, api: Any) -> None:
+    """When a refused pod loses its labels, and its controller lets go of it a moment later, it should need `force` too."""
+    server.budget("web", 0)
+    pod = server.pod(*server.nodes(1))
+    server.later(0.2, lambda: server.edit(pod, labels={}))
+    server.later(0.4, lambda: server.edit(pod, ownerReferences=[]))
+    assert "without a controller" in str(await failure(api, "n0"))
+    assert server.evicted == []
+
+
+async def test_a_pod_is_orphaned_behind_slow_requests(server: Simulation, api: Any) -> None:
+    """When a pod loses its controller while its eviction waits for another's answer, that should not be sent."""
+    server.budget("web", 2)
+    first, second = server.pod(*server.nodes(1)), server.pod("n0")
+    server.faults.add(EVICTION, faults.Delay(2))
+    server.later(1, lambda: server.edit(second, ownerReferences=[]))
+    assert "without a controller" in str(await failure(api, "n0"))
+    assert [name for _, name in server.asked] == [first]
 
 
 async def by_hand(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
@@ -103,6 +134,18 @@ async def test_a_status_that_keeps_changing(server: Simulation, api: Any, way: A
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
 
 
+@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
+async def test_the_closed_budget_of_the_fake(server: Simulation, api: Any, way: Any, options: Any, asked: int) -> None:
+    """When a test makes a closed budget, it should be one that can open, unless it expects no more pods than are healthy."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
+    for node in server.nodes(2):
+        server.pod(node)
+    with pytest.raises(TimeoutError):
+        await way(api, ["n0", "n1"], 20)
+    assert server.refused == asked
+
+
 async def test_a_status_that_the_server_does_not_accept(server: Simulation, api: Any) -> None:
     """When a dead watch shows headroom that the server calls unobserved, the pods should not be asked every second."""
     server.budget("web", 1)
@@ -157,7 +200,7 @@ async def test_what_a_pod_waits_for(server: Simulation, api: Any, delay: int) ->
     assert {**result.nodes["n0"].blocked, **result.nodes["n1"].blocked} == {
         "default/db-0": f"disruption budget db allows no disruption {NEVER}",
         "default/web-2": "disruption budget web allows no disruption until another of its pods is ready",
-        "default/web-3": "waits for its turn at disruption budget web",
+        "default/web-3": "disruption budget web allows no disruption on this node yet: waits for its turn",
     }
 
 
@@ -308,6 +351,58 @@ async def test_a_volume_timeout_for_one_node(server: Simulation, api: Any) -> No
             done.append((await drainer.step("n0", deadline=deadline, volume_timeout=10)).done)
             await asyncio.sleep(1)
     assert done == [False] * 11 + [True] * 4
+
+
+@pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
+async def test_uncordoned_while_a_volume_detaches(server: Simulation, api: Any, uncordoned_at: float) -> None:
+    """When an empty node is uncordoned and cannot be read, it should not be called drained, nor ask for steps without pause."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    server.later(0.6, lambda: server.faults.add(match("get", NODES), BROKEN, times=None))
+    server.later(uncordoned_at, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    async with InformerFactory(api) as factory:
+        drainer, steps = Drainer(factory, wake=lambda _: None, volume_timeout=10), []
+        for _ in range(40):
+            steps.append(await drainer.step("n0"))
+            await asyncio.sleep(0.55)
+        assert [one for one in steps if one.done or not one.requeue.delay] == []
+        server.faults.clear()
+        await asyncio.sleep(16)
+        await drainer.step("n0")
+    assert server.cordoned("n0")
+
+
+# ---------------------------------------------------------------- metrics
+
+
+@pytest.mark.parametrize(
+    ("trouble", "keys"), [("errors", 2), ("several budgets", 2), ("unknown budgets", 2), ("a webhook", 6)]
+)
+async def test_blocked_keys(server: Simulation, api: Any, trouble: str, keys: int) -> None:
+    """When three pods on each of two nodes are refused, the gauge should count nodes, and pods only behind a webhook."""
+    for node in server.nodes(2):
+        for app in "abc":
+            server.pod(node, app)
+    match trouble:
+        case "errors":
+            server.faults.add(EVICTION, BROKEN, times=None)
+        case "several budgets":
+            for name in "xy":
+                server.create(BUDGETS, budget(name, {}, allowed=1))
+        case "unknown budgets":
+            for app in "abc":
+                server.budget(app, 0)
+            server.forbid(BUDGETS)
+        case "a webhook":
+            server.evictions.deny("later", code=429)
+    registry, clock = CollectorRegistry(), asyncio.get_running_loop().time
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=clock))
+    async with InformerFactory(api) as factory:
+        drainer = Drainer(factory, wake=lambda _: None, metrics=metrics)
+        for node in ("n0", "n1") * 2:
+            await drainer.step(node)
+        assert registry.get_sample_value("eviction_blocked_keys") == keys
+        drainer.forget("n0")
+        assert registry.get_sample_value("eviction_blocked_keys") == keys / 2
 
 
 # ---------------------------------------------------------------- credentials
