@@ -15,10 +15,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from eviction.drains.cluster import NODES, REQUESTS_AT_ONCE, Client, is_missing, list_objects, read_node, run_all
+from eviction.drains.cluster import NODES, REQUESTS_AT_ONCE, Client, Node, is_missing, list_objects, read_node, run_all
 from eviction.drains.commands import drain
 from eviction.drains.drainer import node_names
-from eviction.drains.progress import DrainError, NodeProgress
+from eviction.drains.progress import NO_SUCH_NODE, DrainError, NodeProgress, timed_out
 from informer.cli.drain_display import Lines, LiveLines, with_flags
 from informer.cli.errors import CommandError, explain, one_line
 from informer.client.connection import connect
@@ -56,12 +56,16 @@ async def run(options: argparse.Namespace) -> int:
 
 
 async def _drain(api: Any, nodes: list[str], options: argparse.Namespace, display: Lines) -> None:
+    clock = asyncio.get_running_loop().time
+    ends_at = clock() + options.timeout if options.timeout else None
     try:
+        if options.selector is None and len(nodes) > 1 and not await _all_exist(api, nodes, display, ends_at):
+            return
         with suppress(DrainError):  # the display has the last state of each node
             await drain(
                 api,
                 nodes,
-                timeout=options.timeout,
+                timeout=None if ends_at is None else max(ends_at - clock(), 1e-3),  # 0 would be no limit
                 force=options.force,
                 delete_emptydir_data=options.delete_emptydir_data,
                 ignore_daemonsets=options.ignore_daemonsets,
@@ -75,6 +79,36 @@ async def _drain(api: Any, nodes: list[str], options: argparse.Namespace, displa
             )
     finally:
         display.close()
+
+
+async def _all_exist(api: Any, nodes: list[str], display: Lines, ends_at: float | None) -> bool:
+    """Report wrong names before anything changes, as kubectl does. In `--force false`, the second word is such a name."""
+    try:
+        async with asyncio.timeout_at(ends_at):
+            found = await _read_nodes(api, nodes, {})
+    except TimeoutError:
+        failed = [timed_out(NodeProgress(name, problem="not begun")) for name in nodes]
+    else:  # other errors are left to the drain, which tries again
+        failed = [NodeProgress(name, failed=True, problem=NO_SUCH_NODE) for name in found if found[name] is None]
+    for progress in failed:
+        display.update(progress)
+    return not failed
+
+
+async def _read_nodes(api: Any, names: Sequence[str], found: dict[str, Node | None]) -> dict[str, Node | None]:
+    """Add each node to `found` as its answer comes: None if it does not exist, and nothing after another error."""
+    slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
+
+    async def look(name: str) -> None:
+        try:
+            async with slots:
+                found[name], _ = await read_node(Client(api), name)
+        except ApiError as error:
+            if is_missing(name, error):
+                found[name] = None
+
+    await run_all(map(look, names))
+    return found
 
 
 async def _selected(api: Any, selector: str, cluster: str) -> list[str]:
@@ -109,19 +143,11 @@ async def _finish(api: Any, nodes: list[str], options: argparse.Namespace, displ
 
 async def _what_stays_cordoned(api: Any, nodes: Sequence[str], options: argparse.Namespace) -> str:
     """Ask the server, since a cordon may have been under way."""
-    cordoned: dict[str, bool | None] = dict.fromkeys(nodes)
-    slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
-
-    async def look(name: str) -> None:
-        try:
-            async with slots:
-                cordoned[name] = (await read_node(Client(api), name))[0].spec.unschedulable
-        except ApiError as error:
-            cordoned[name] = False if is_missing(name, error) else None
-
+    found: dict[str, Node | None] = {}
     with suppress(TimeoutError):
         async with asyncio.timeout(_LAST_LOOK_SECONDS):
-            await run_all(map(look, nodes))
+            await _read_nodes(api, nodes, found)
+    cordoned = dict.fromkeys(nodes) | {name: bool(node and node.spec.unschedulable) for name, node in found.items()}
     if not (names := [name for name in nodes if cordoned[name] is not False]):
         return "no node is cordoned"
     cluster = [f"--{flag}={value}" for flag in ("kubeconfig", "context") if (value := getattr(options, flag))]

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from informer.cli.parser import parse
+from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, NODES
 from tests.cli.conftest import Cli
 from tests.cli.test_main import start
@@ -59,11 +60,32 @@ async def test_as_in_a_script(server: Simulation, cli: Cli) -> None:
 async def test_a_missing_flag(server: Simulation, cli: Cli, flag: str, pod: Any) -> None:
     """When a pod needs a flag that is off, it should evict nothing, name the flag, and say what stays cordoned."""
     server.pod("n0", **pod)
-    outcome = await cli("drain", "n0", "n9", f"{flag}=false", "--context", "fake")
-    _, first, second, last = outcome.err.splitlines()
+    outcome = await cli("drain", "n0", f"{flag}=false", "--context", "fake")
+    _, first, last = outcome.err.splitlines()
     assert (outcome.code, server.asked, f": {flag} " in first) == (1, [], True)
-    assert second == "error: n9: the node does not exist"
     assert last == "1 node stays cordoned. To undo that, run: kubectl uncordon --context=fake n0"
+
+
+@pytest.mark.parametrize("words", [["n9"], ["--force", "false"], ["--delete-emptydir-data", "0"]])
+async def test_a_node_that_does_not_exist(server: Simulation, cli: Cli, words: list[str]) -> None:
+    """When one name is no node's, such as a word that was meant for a flag, it should change nothing, as kubectl does."""
+    server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
+    version = server.resource_version
+    outcome = await cli("drain", "n0", *words)
+    assert (outcome.code, server.resource_version) == (1, version)
+    assert outcome.err.splitlines()[1:] == [
+        "error: n0: not begun",
+        f"error: {words[-1]}: the node does not exist",
+        "no node is cordoned",
+    ]
+
+
+async def test_nodes_that_cannot_be_read(server: Simulation, cli: Cli) -> None:
+    """When the server does not say whether the nodes exist, the timeout should hold for the whole command."""
+    server.faults.add(match("get", NODES), faults.NoAnswer(), times=2)
+    outcome = await cli("drain", "n0", "n1", "--timeout=5s")
+    assert (outcome.code, server.elapsed, server.cordoned("n0")) == (1, 5, False)
+    assert "error: n0: time is up" in outcome.err
 
 
 async def test_the_new_flags(server: Simulation, cli: Cli) -> None:
