@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -31,7 +30,6 @@ def document(results: dict[str, Any]) -> str:
     if parts := [results[name] for name in ("large", "many", "cluster") if name in results]:
         heads = ["objects", "CPU, s", "kept, MB", "peak above that, MB", "in a relist, MB", "longest turn, ms"]
         rows = [(row, _large(row, part["objects"])) for part in parts for row in part["rows"]]
-        rows = [one for one in rows if not re.search(r"shard [1-9]", one[0]["row"])]  # they cost what the first does
         lines += [
             *_table("Large lists", heads, rows),
             f"Medians of {parts[-1]['runs']} runs on the generated server. {_where(parts[-1]['machine'])}",
