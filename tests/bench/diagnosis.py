@@ -6,7 +6,6 @@ import argparse
 import json
 import os
 import platform
-import re
 import subprocess
 import sys
 import time
@@ -14,9 +13,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from tests.bench.report import put_into
 from tests.bench.runs import ROOT, serving
 
-_BEGIN, _END = "<!-- diagnosis -->", "<!-- end of the diagnosis -->"
 _LIST = "failed to list *v1.Workload: "
 _GO = _LIST + "json: cannot unmarshal {} into Go struct field Container.items.spec.containers.{} of type {}"
 _VALUE = _LIST + 'time: unknown unit "hr" in duration "1hr"'
@@ -89,6 +88,5 @@ if __name__ == "__main__":
     options = parser.parse_args()
     table = measure(options.objects, options.megabytes)
     if options.out and (page := options.out / "performance.md").exists():
-        block = f"{_BEGIN}\n\n{table}\n\n{_END}"
-        page.write_text(re.sub(f"{_BEGIN}.*{_END}", lambda _: block, page.read_text(), flags=re.DOTALL))
+        page.write_text(put_into(page.read_text(), table, "diagnosis"))
     print(table)

@@ -21,12 +21,12 @@ import eviction
 import informer
 from informer.testing.eviction import BUDGETS
 from tests import controlplane
+from tests.bench.report import put_into
 from tests.real.clusters import Cluster, cluster_of
 from tests.real.draining import Pool, record
 
 READY_AFTER = 2
 WAITING_SECONDS = 60
-_BEGIN, _END = "<!-- drains -->", "<!-- end of the drains -->"
 
 
 @frozen
@@ -229,8 +229,7 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
             results[part] = asyncio.run(measure(kubeconfig, part, nodes))
         file.write_text(json.dumps(results, indent=1) + "\n")
     if page.exists():
-        block = f"{_BEGIN}\n\n{document(results)}\n{_END}"
-        page.write_text(re.sub(f"{_BEGIN}.*{_END}", lambda _: block, page.read_text(), flags=re.DOTALL))
+        page.write_text(put_into(page.read_text(), document(results), "drains"))
     print(document(results))
 
 

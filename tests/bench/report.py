@@ -8,12 +8,12 @@ from typing import Any
 _SERVERS = {"real": "On a real API server", "table": "On the generated server"}
 
 
-def put_into(page: str, tables: str) -> str:
+def put_into(page: str, tables: str, name: str = "figures") -> str:
     """Return a page with these tables between its two comments about them."""
-    before, begin, rest = page.partition("<!-- figures -->\n")
-    _, end, after = rest.partition("<!-- end of the figures -->")
+    before, begin, rest = page.partition(f"<!-- {name} -->\n")
+    _, end, after = rest.partition(f"<!-- end of the {name} -->")
     if not end:
-        raise ValueError("the page has no place for the figures")
+        raise ValueError(f"the page has no place for the {name}")
     return f"{before}{begin}\n{tables.strip()}\n\n{end}{after}"
 
 

@@ -9,7 +9,6 @@ import importlib.util
 import json
 import os
 import platform
-import re
 import shutil
 import time
 from pathlib import Path
@@ -17,8 +16,7 @@ from typing import Any
 
 from tests import controlplane
 from tests.bench.operators import beside_kopf, instructions
-
-_BEGIN, _END = "<!-- operators -->", "<!-- end of the operators -->"
+from tests.bench.report import put_into
 
 
 def document(results: dict[str, Any]) -> str:
@@ -49,8 +47,7 @@ def run(out: Path, parts: list[str], sizes: list[int], against: str) -> None:
     out.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps(results, indent=1) + "\n")
     if page.exists():
-        block = f"{_BEGIN}\n\n{document(results)}\n\n{_END}"
-        page.write_text(re.sub(f"{_BEGIN}.*{_END}", lambda _: block, page.read_text(), flags=re.DOTALL))
+        page.write_text(put_into(page.read_text(), document(results), "operators"))
     print(document(results))
 
 
