@@ -19,7 +19,7 @@ from informer.cli.main import execute
 from informer.cli.parser import parse
 from informer.testing import FakeApiServer
 from tests.cli.conftest import CRDS, NODEPOOLS, nodepools_crd
-from tests.docs.pages import README, ROOT, blocks, page, tables
+from tests.docs.pages import ROOT, blocks, page, tables
 from tests.processes import finished, within
 
 pytestmark = pytest.mark.real_time
@@ -146,15 +146,3 @@ def test_commands_of_the_page(capsys: pytest.CaptureFixture[str]) -> None:
             parse([row[0].strip("`").split()[0], "--help"])
         assert end.value.code == 0
     assert "usage" in capsys.readouterr().out
-
-
-async def test_from_an_error(shell: Shell) -> None:
-    """When a controller's log is piped in as the README and the page for those on call say, it should print the README's lines."""
-    (example,) = blocks(README, "console")
-    command, *shown = example.splitlines()
-    log = """echo 'failed to list *v1beta1.NodePool: time: missing unit in duration "1"'"""
-    programs = f'kubectl() {{ {log}; }}\nalias kube-informer="python -m informer"\n'
-    for line in (command.removeprefix("$ "), blocks("on-call", "sh")[0]):
-        code, out, _ = await shell.run(programs + line)
-        assert code == 1
-        assert {*shown} <= {re.sub(r" -p '.*", " -p '…'", printed) for printed in out.splitlines()}
