@@ -6,13 +6,17 @@ each name of the reference.
 
 from __future__ import annotations
 
+import builtins
 import importlib
 import inspect
 import re
+from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
+from docutils import nodes
+from sphinx import addnodes
 from sphinx.ext.napoleon import Config, GoogleDocstring
 
 project = "kube-informer"
@@ -51,36 +55,89 @@ nitpick_ignore_regex = [
 ]
 
 _TABLE = re.compile(r"From `(.*)`:\n\n((?:\|.*\n)+)")
+# How the pages call instances, as in `context.apply`.
+_INSTANCES = {
+    "context": "Context",
+    "manager": "Manager",
+    "factory": "InformerFactory",
+    "informer": "SharedInformer",
+    "lister": "Lister",
+    "health": "Health",
+    "server": "FakeApiServer",
+    "drainer": "Drainer",
+    "throttle": "EvictionThrottle",
+}
+# In the guides, these mostly mean what Kubernetes or Python calls so.
+_COMMON_WORDS = {"Event", "Path", "Deleted", "Updated", "Wait", "Pass", "End"}
 
 
-def _names(table: str) -> list[str]:
-    """The names in the first column, of which a row can have several."""
-    return [name for cell in re.findall(r"^\| (.*?) \|", table, re.MULTILINE) for name in re.findall(r"`(\w+)`", cell)]
+class Entry(NamedTuple):
+    """A name of the reference, and the members that it offers."""
+
+    name: str
+    value: Any
+    members: list[str]
 
 
-def _documented() -> dict[int, str]:
-    """Every public object, and its name in the reference."""
-    names: dict[int, str] = {}
-    for module, table in _TABLE.findall(Path(__file__).with_name("reference.md").read_text()):
-        for name in _names(table):
-            names.setdefault(id(getattr(importlib.import_module(module), name)), f"{module}.{name}")
-    return names
+def _entries(module: str, table: str) -> Iterator[Entry]:
+    for row in table.splitlines()[2:]:
+        names, _, members = (re.findall(r"`(\w+)`", cell) for cell in row.split("|")[1:-1])
+        yield from (
+            Entry(f"{module}.{name}", getattr(importlib.import_module(module), name), members) for name in names
+        )
 
 
-PUBLIC = _documented()
+_PAGES = sorted(Path(__file__).with_name("reference").glob("*.md"), reverse=True)
+_ENTRIES = [entry for page in _PAGES for table in _TABLE.findall(page.read_text()) for entry in _entries(*table)]
+# By the object: one that two packages export is documented once.
+PUBLIC = {id(entry.value): entry for entry in reversed(_ENTRIES)}
 
 
 def _resolve(app: Any, env: Any, node: Any, contnode: Any) -> Any:
     """Annotations name the module where a class is written; lead to the public name instead."""
     module, _, name = node.get("reftarget", "").rpartition(".")
+    if node.get("in_text"):  # an attribute that the docstring of its class describes
+        name, module = module, ""
     try:
-        target = PUBLIC.get(id(getattr(importlib.import_module(module), name)))
+        entry = PUBLIC.get(id(getattr(importlib.import_module(module), name)))
     except (ImportError, AttributeError, ValueError):  # a bare name is one that is imported for annotations only
-        target = next((full for full in PUBLIC.values() if full.endswith(f".{name}")), None)
-    if target is None:
+        entry = _find(name)
+    if entry is None:
         return None
-    domain = env.get_domain("py")
-    return domain.resolve_xref(env, node["refdoc"], app.builder, "obj", target, node, contnode)
+    return env.get_domain("py").resolve_xref(env, node["refdoc"], app.builder, "obj", entry.name, node, contnode)
+
+
+def _find(name: str) -> Entry | None:
+    return next((PUBLIC[id(entry.value)] for entry in _ENTRIES if f".{entry.name}".endswith(f".{name}")), None)
+
+
+def _target(code: nodes.literal, *, in_reference: bool) -> str | None:
+    """The public name that a piece of code such as `Lister`, `checks.duration` or `context.apply(…)` stands for."""
+    text = code.astext().partition("(")[0]
+    row = code.parent.parent.parent
+    if in_reference and isinstance(row, nodes.row) and row.index(code.parent.parent) == 2:
+        text = f"{row[0].astext()}.{text}"
+    is_clear = in_reference or "." in text or (text[:1].isupper() and text not in _COMMON_WORDS)
+    if is_clear and (entry := _find(text)):
+        return entry.name
+    owner, _, member = text.rpartition(".")
+    entry = _find(_INSTANCES.get(owner, owner))
+    return f"{entry.name}.{member}" if entry and member in entry.members else None
+
+
+def _link_names(app: Any, doctree: nodes.document) -> None:
+    """Make each public name in a page's text a link into the reference."""
+    page = app.env.docname
+    for code in list(doctree.findall(nodes.literal)):
+        if isinstance(code.parent, nodes.paragraph) and (
+            target := _target(code, in_reference=page.startswith("reference"))
+        ):
+            link = addnodes.pending_xref("", refdomain="py", reftype="obj", reftarget=target, refdoc=page, in_text=True)
+            code.replace_self(link)
+            link += code
+    for link in list(doctree.findall(addnodes.pending_xref)):
+        if link["reftarget"] in vars(builtins):  # else `object` would lead to `Context.object`
+            link.replace_self(link.children)
 
 
 def _read_google_style(app: Any, what: str, name: str, obj: Any, options: Any, lines: list[str]) -> None:
@@ -109,7 +166,10 @@ def _add_to_page(_app: Any, name: str, source: list[str]) -> None:
     if name == "index":
         source[0] += "".join(_sidebar(section) for section in source[0].split("\n## ")[1:])
     elif name == "reference":
-        source[0] = _TABLE.sub(_details, source[0])
+        pages = "\n".join(re.findall(r"\]\((reference/.*?)\.md\)", source[0]))
+        source[0] += f"\n```{{toctree}}\n:hidden:\n\n{pages}\n```\n"
+    elif name.startswith("reference/"):
+        source[0] += "".join(_details(entry) for table in _TABLE.findall(source[0]) for entry in _entries(*table))
 
 
 def _sidebar(section: str) -> str:
@@ -118,19 +178,22 @@ def _sidebar(section: str) -> str:
     return f"\n```{{toctree}}\n:hidden:\n:caption: {section.splitlines()[0]}\n\n{pages}\n```\n"
 
 
-def _details(table: re.Match[str]) -> str:
-    """A table of the reference, and below it what autodoc says of each name."""
-    lines = []
-    for name in _names(table[2]):
-        value = getattr(importlib.import_module(table[1]), name)
-        if PUBLIC[id(value)] == f"{table[1]}.{name}":  # or else an earlier table has it
-            kind, option = ("class", "members") if inspect.isclass(value) else ("data", "no-value")
-            kind, option = ("function", "no-index-entry") if inspect.isfunction(value) else (kind, option)
-            lines += [f".. auto{kind}:: {table[1]}.{name}", f"   :{option}:", ""]
-    return table[0] + "\n```{eval-rst}\n" + "\n".join(lines) + "```\n"
+def _details(entry: Entry) -> str:
+    """What autodoc says of a name."""
+    if PUBLIC[id(entry.value)].name != entry.name:
+        return ""
+    if inspect.isclass(entry.value):
+        own = [member for member in entry.members if hasattr(entry.value, member)]
+        directive = f"autoclass:: {entry.name}" + (f"\n   :members: {', '.join(own)}" if own else "")
+    elif inspect.isfunction(entry.value):
+        directive = f"autofunction:: {entry.name}"
+    else:
+        directive = f"autodata:: {entry.name}\n   :no-value:"
+    return f"\n```{{eval-rst}}\n.. {directive}\n```\n"
 
 
 def setup(app: Any) -> None:
     app.connect("source-read", _add_to_page)
+    app.connect("doctree-read", _link_names)
     app.connect("missing-reference", _resolve)
     app.connect("autodoc-process-docstring", _read_google_style)

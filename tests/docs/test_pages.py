@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import importlib
+import pkgutil
 import re
+from collections.abc import Iterator
 from types import ModuleType
 
 import pytest
 
 from tests.docs.pages import DOCS, PAGES, README, ROOT, page
+from tests.members import members
 
 WRITTEN_BY_THE_BENCH = {"performance"}
 PUBLIC = ["informer", "informer.checks", "informer.controller", "eviction"]
@@ -38,16 +41,35 @@ def test_plain_markdown(name: str) -> None:
     assert not re.findall(r"^(?:```|:::)\{.*|\{[a-z]+\}`.*", page(name), re.MULTILINE)
 
 
+def reference() -> Iterator[tuple[str, object, set[str]]]:
+    """Each name of the reference with its module, its value, and the members that its row offers."""
+    text = "\n".join(page(name) for name in PAGES if name.startswith("reference/"))
+    for module, table in re.findall(r"From `(.*)`:\n\n((?:\|.*\n)+)", text):
+        for row in table.splitlines()[2:]:
+            names, _, offered = (re.findall(r"`(\w+)`", cell) for cell in row.split("|")[1:-1])
+            for name in names:
+                yield f"{module}.{name}", getattr(importlib.import_module(module), name), set(offered)
+
+
 def test_reference() -> None:
     """When a name is public, the reference should have it, and what the reference has should exist."""
-    documented = {
-        id(getattr(importlib.import_module(module), name))
-        for module, table in re.findall(r"From `(.*)`:\n\n((?:\|.*\n)+)", page("reference"))
-        for cell in re.findall(r"^\| (.*?) \|", table, re.MULTILINE)
-        for name in re.findall(r"`(\w+)`", cell)
-    }
+    documented = {id(value) for _, value, _ in reference()}
     for package in PUBLIC:
         module = importlib.import_module(package)
         public = {name: getattr(module, name) for name in module.__all__}
         missing = [name for name, value in public.items() if id(value) not in documented]
         assert [name for name in missing if not isinstance(public[name], ModuleType)] == [], package
+
+
+def test_members() -> None:
+    """When a public class gets a member without an underscore, the reference should offer it; and what it offers should exist."""
+    lines = map(str.split, (ROOT / "tests/released/members.txt").read_text().splitlines())
+    released = {pkgutil.resolve_name(path): set(names) for path, *names in lines}
+    offered = {value: (name, names) for name, value, names in reference() if isinstance(value, type)}
+    unmeant, absent = [], []
+    for cls, (name, names) in offered.items():
+        inherited = {member for base in cls.__mro__[1:] if base in offered for member in members(base)}
+        unmeant += [f"{name}.{member}" for member in members(cls) - names - inherited - released.get(cls, set())]
+        absent += [f"{name}.{member}" for member in names - members(cls)]
+    assert unmeant == [], "begin these with an underscore, or add them to their rows in docs/reference/"
+    assert absent == []

@@ -1,15 +1,20 @@
-"""Every module path of 823b52f, with the names that it defined: a line of `modules-823b52f.txt` each."""
+"""What a release offered is still there.
 
-import importlib
+`names.txt` has the public names at each path where a release exported or defined them, and `members.txt` what their classes showed.
+"""
+
+import pkgutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.members import members
+
 PRINT_MISSING = """
 import importlib, pathlib
-for line in pathlib.Path("tests/released/modules-823b52f.txt").read_text().splitlines():
+for line in pathlib.Path("tests/released/names.txt").read_text().splitlines():
     path, *names = line.split()
     module = importlib.import_module(path)
     print(*(f"{path}.{name}" for name in names if not hasattr(module, name)))
@@ -31,7 +36,7 @@ def test_names():
     "program",
     [
         "from informer.objects import KubeObject; import informer; assert KubeObject is informer.KubeObject",
-        "import informer.controller.lease, informer.client.transport; informer.controller.lease, informer.client.transport",
+        "import informer.controller.conditions, informer.factory; informer.controller.conditions, informer.factory",
         "import informer; assert informer.resource.Resource is informer.Resource; informer.errors.ApiError",
         "from informer.controller import conditions, Condition; assert conditions.Condition is Condition",
         r"import pickle; pickle.loads(b'cinformer.problems\nQuarantinedObject\n.')",
@@ -42,7 +47,10 @@ def test_first_import(program):
     run(program)
 
 
-def test_patching(monkeypatch):
-    """When a program's test patches a constant under its old path, the library should see the new value."""
-    monkeypatch.setattr("informer.timeouts.REQUEST", 7.0)
-    assert importlib.import_module("informer.listerwatcher.timeouts").REQUEST == 7.0
+def test_members():
+    """When a released class showed a member, it should still have it, whether or not the reference offers it."""
+    missing = []
+    for line in Path(__file__).with_name("members.txt").read_text().splitlines():
+        path, *names = line.split()
+        missing += [f"{path}.{name}" for name in set(names) - members(pkgutil.resolve_name(path))]
+    assert missing == []
