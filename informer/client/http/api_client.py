@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import copy
 import inspect
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -47,6 +48,12 @@ def find_api_client(client: Any) -> Any:
             " or use `async with informer.connect() as api`"
         )
     return candidate
+
+
+def server_of(api: Any) -> str:
+    """Return the address of a client's server, without a user and a password; empty if the client does not tell."""
+    host = getattr(getattr(api, "configuration", None), "host", None)
+    return re.sub(r"(?<=://)[^/]*@", "", host).rstrip("/") if isinstance(host, str) else ""
 
 
 def connected_session(api: Any) -> Any:
