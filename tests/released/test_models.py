@@ -103,7 +103,7 @@ async def test_written_as_read(server, start, model):
 
 
 async def test_none(server, start):
-    """When an attribute is set to None, a patch should remove its field, and an apply should leave it out."""
+    """When an attribute is set to None, a patch should remove its field, and an apply should give it no value."""
     server.create(SHOPS, {"metadata": {"name": "books"}, "spec": {}, "status": {"lastError": "old", "other": "stays"}})
 
     @attrs.frozen
@@ -128,7 +128,7 @@ async def test_none(server, start):
     assert status.keys() == {"checkedAt", "other"}
     assert datetime.fromisoformat(status["checkedAt"]) == datetime(2027, 1, 1, tzinfo=UTC)
     stored = server.get(CONFIG_MAPS, "books")
-    assert (stored["data"], "immutable" in stored) == ({"a": "b"}, False)
+    assert (stored["data"], stored.get("immutable")) == ({"a": "b"}, None)
 
 
 async def test_class_of_the_client(server, start):
