@@ -46,6 +46,7 @@ class FakeCluster:
         resource: Resource,
         *,
         status: bool | None = None,
+        scale: bool | None = None,
         typed_items: bool = False,
         validate: Validator | None = None,
     ) -> None:
@@ -54,6 +55,8 @@ class FakeCluster:
         Args:
             resource: what to serve; give the `kind` of a custom resource, or it is guessed from the plural.
             status: whether it has a status subresource; by default as its kind has it, and custom resources do.
+            scale: whether it has a scale subresource, for `spec.replicas`; by default as its kind has it, and custom resources
+                do not.
             typed_items: whether items inside a LIST carry `kind` and `apiVersion`: custom resources' do, built-in kinds'
                 do not (kubernetes#3030).
             validate: checks each new state that comes by API; yields (field path, what is wrong).
@@ -62,9 +65,10 @@ class FakeCluster:
         if path in self._served:
             raise ValueError(f"{resource} is already served")
         kind = resource.kind or built_in_kind(resource) or singular(resource.plural).capitalize()
-        if status is None:
-            status = (builtin.built_in(resource) or builtin.BuiltIn()).status
-        self._served[path] = Served(resource, self._history.table(), kind, status, typed_items, validate)
+        rules = builtin.built_in(resource) or builtin.BuiltIn()
+        status = rules.status if status is None else status
+        scale = rules.scale if scale is None else scale
+        self._served[path] = Served(resource, self._history.table(), kind, status, typed_items, validate, scale)
 
     def remove_resource(self, resource: Resource) -> None:
         """Stop serving a resource, as deleting its CRD does: its objects are deleted, and its paths are 404."""

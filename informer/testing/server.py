@@ -61,7 +61,7 @@ class FakeApiServer(FakeCluster):
     Objects are created and changed over HTTP or, without a round trip, with the methods of `FakeCluster`.
 
     What it leaves out: namespaces need not exist, defaults are not filled in, and a strategic merge patch (built-in kinds)
-    is applied as a merge patch.
+    is applied as a merge patch, and so is an apply to `scale`.
 
     Args:
         resources: what to serve; more with `add_resource`.
@@ -231,7 +231,10 @@ class FakeApiServer(FakeCluster):
         return rbac.role(name, self.requests, namespace, plurals)
 
     def add_subresource(self, resource: Resource, name: str, handler: SubresourceHandler) -> None:
-        """Serve POSTs to a subresource, such as `eviction` of pods."""
+        """Serve POSTs to a subresource, such as `eviction` of pods.
+
+        A handler of `log` answers GETs, with text. Without one, the log of every pod is empty.
+        """
 
         async def answer(request: RecordedRequest, body: Any) -> tuple[int, Any]:
             return await handler(SubresourceCall(self, resource, request.namespace, request.name, body, request))

@@ -28,6 +28,7 @@ class BuiltIn:
 
     Attributes:
         status: it has a status subresource.
+        scale: it has a scale subresource.
         generation: it counts changes of the spec in `metadata.generation`.
         needs_version: a PUT without `metadata.resourceVersion` is refused.
         put_creates: a PUT creates an object that does not exist.
@@ -41,6 +42,7 @@ class BuiltIn:
     """
 
     status: bool = True
+    scale: bool = False
     generation: bool = False
     needs_version: bool = False
     put_creates: bool = False
@@ -183,7 +185,7 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
     ("", "persistentvolumeclaims"): BuiltIn(delete_returns_object=True),
     ("", "persistentvolumes"): BuiltIn(delete_returns_object=True),
     ("", "pods"): BuiltIn(generation=True, delete_returns_object=True, selectable=_POD_FIELDS),
-    ("", "replicationcontrollers"): BuiltIn(generation=True, selectable={"status.replicas"}),
+    ("", "replicationcontrollers"): BuiltIn(scale=True, generation=True, selectable={"status.replicas"}),
     ("", "resourcequotas"): BuiltIn(delete_returns_object=True),
     ("", "secrets"): BuiltIn(status=False, selectable={"type"}, decode=_decode_secret),
     ("", "serviceaccounts"): BuiltIn(delete_returns_object=True, status=False),
@@ -191,9 +193,9 @@ _KINDS: Final[Mapping[tuple[str, str], BuiltIn]] = {
         names=SERVICE_NAME, delete_returns_object=True, needs_version=True, selectable={"spec.clusterIP", "spec.type"}
     ),
     ("apps", "daemonsets"): _WORKLOAD,
-    ("apps", "deployments"): _WORKLOAD,
-    ("apps", "replicasets"): BuiltIn(generation=True, selectable={"status.replicas"}),
-    ("apps", "statefulsets"): evolve(_WORKLOAD, names=DNS_LABEL),
+    ("apps", "deployments"): evolve(_WORKLOAD, scale=True),
+    ("apps", "replicasets"): BuiltIn(scale=True, generation=True, selectable={"status.replicas"}),
+    ("apps", "statefulsets"): evolve(_WORKLOAD, scale=True, names=DNS_LABEL),
     ("batch", "cronjobs"): _WORKLOAD,
     ("batch", "jobs"): BuiltIn(generation=True, selectable={"status.successful"}),
     ("coordination.k8s.io", "leases"): BuiltIn(

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from informer.testing.apiserver.objects import Served
+from informer.testing.apiserver.scale import SCALES
 
 _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 
@@ -53,7 +54,13 @@ def _resources(group: str, version: str, known: list[Served]) -> dict[str, Any]:
         entries.append({"name": resource.plural, **base, "singularName": one.kind.lower(), "verbs": list(_VERBS)})
         if one.has_status:
             entries.append({"name": f"{resource.plural}/status", **base, "verbs": ["get", "patch", "update"]})
+        if one.has_scale and "scale" not in one.subresources:
+            scale = {"group": SCALES.group, "version": SCALES.version, "kind": SCALES.kind}
+            entries.append({"name": f"{resource.plural}/scale", **base, **scale, "verbs": ["get", "patch", "update"]})
+        if one.has_log and "log" not in one.subresources:
+            entries.append({"name": f"{resource.plural}/log", **base, "verbs": ["get"]})
         for name, subresource in one.subresources.items():
-            entries.append({"name": f"{resource.plural}/{name}", **base, "verbs": ["create"], **subresource.discovery})
+            verbs = ["get" if name == "log" else "create"]
+            entries.append({"name": f"{resource.plural}/{name}", **base, "verbs": verbs, **subresource.discovery})
     group_version = f"{group}/{version}" if group else version
     return {"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": entries}

@@ -48,7 +48,7 @@ class Subresource:
     """A subresource that a test answers: gets the request and its decoded body, returns status and JSON.
 
     Attributes:
-        answer: called for each POST.
+        answer: called for each POST; that of `log` for each GET.
         discovery: what the resource's list of discovery says about it besides its name.
     """
 
@@ -66,6 +66,7 @@ class Served:
     has_status: bool = True
     typed_items: bool = False
     validate: Validator | None = None
+    has_scale: bool = False
     subresources: dict[str, Subresource] = Factory(dict)
     built_in: BuiltIn | None = field(init=False)
 
@@ -76,6 +77,11 @@ class Served:
     def api_version(self) -> str:
         """`example.test/v1`, or `v1` in the core group."""
         return self.resource.api_version
+
+    @property
+    def has_log(self) -> bool:
+        """True for pods."""
+        return (self.resource.group, self.resource.plural) == ("", "pods")
 
     @property
     def needs_version(self) -> bool:
@@ -131,7 +137,7 @@ class WriteOptions:
 
     Attributes:
         manager: who owns the changed fields from now on; empty for a test's own objects, which have no owner.
-        subresource: `status`, or empty.
+        subresource: `status`, `scale`, or empty.
         direct: the test itself writes, without HTTP. It may set the status through the main path.
         dry_run: check and answer, but store nothing.
     """
@@ -229,19 +235,10 @@ class Objects:
             new["metadata"]["managedFields"] = owners.entries()
         return self._replace(served, key, new, options)
 
-    def patch(
-        self, served: Served, key: Key, patch: Mapping[str, Any] | list[dict[str, Any]], options: WriteOptions
-    ) -> Stored:
-        """PATCH: a dict is a merge patch, a list a JSON patch. A resource version inside is compared like a PUT's."""
+    def patch(self, served: Served, key: Key, patch: patches.Patch, options: WriteOptions) -> Stored:
+        """PATCH. A resource version inside is compared like a PUT's."""
         before = served.get(key).copy()
-        if isinstance(patch, list):
-            try:
-                after = patches.json_patch(before, patch)
-            except patches.PatchError:
-                message = "the server rejected our request due to an error in our request"
-                raise StatusError(422, "Invalid", message, details={}) from None
-        else:
-            after = patches.merge_patch(before, patch)
+        after = patches.patched(before, patch)
         if not options.direct and not metadata.type_error(before.get("metadata")):
             error = metadata.type_error(after.get("metadata") if isinstance(after, dict) else [])
             if error:

@@ -3,11 +3,28 @@
 from __future__ import annotations
 
 import copy
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, TypeAlias
+
+from informer.testing.apiserver.api_errors import StatusError
+
+Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
+"""A dict is a merge patch, a list a JSON patch."""
 
 
 class PatchError(ValueError):
     """The patch cannot be applied to this object: a failed test, a missing path."""
+
+
+def patched(target: Any, patch: Patch) -> Any:
+    """The target with a patch of either kind applied; raises the server's 422."""
+    if not isinstance(patch, list):
+        return merge_patch(target, patch)
+    try:
+        return json_patch(target, patch)
+    except PatchError:
+        message = "the server rejected our request due to an error in our request"
+        raise StatusError(422, "Invalid", message, details={}) from None
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

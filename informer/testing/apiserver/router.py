@@ -82,6 +82,9 @@ class Router:
     @staticmethod
     async def _call(subresource: Subresource, exchange: Exchange) -> None:
         request = exchange.request
+        if request.verb == "get" and request.subresource == "log":
+            await exchange.answer(*await subresource.answer(request, None), content_type="text/plain")
+            return
         if request.method != "POST":
             raise api_errors.method_not_allowed()
         try:

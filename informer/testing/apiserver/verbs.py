@@ -9,13 +9,14 @@ from typing import Any, get_args
 from attrs import define
 
 from informer.codec import kube_yaml
-from informer.testing.apiserver import api_errors, metadata
+from informer.testing.apiserver import api_errors, metadata, scale
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import decode, encode
 from informer.testing.apiserver.exchange import Exchange
 from informer.testing.apiserver.history import Key, Stored
 from informer.testing.apiserver.lists import list_page, selection
 from informer.testing.apiserver.objects import Objects, Propagation, Served, WriteOptions
+from informer.testing.apiserver.patches import Patch
 from informer.testing.apiserver.requests import RecordedRequest
 
 _PATCHES = ("application/json-patch+json", "application/merge-patch+json")
@@ -33,8 +34,34 @@ class Verbs:
     async def handle(self, exchange: Exchange, served: Served) -> None:
         """Answer by verb; raises the refusal's StatusError."""
         request = exchange.request
-        if request.subresource not in ("", "status") or (request.subresource and not served.has_status):
-            raise api_errors.no_such_resource()
+        match request.subresource:
+            case "scale" if served.has_scale:
+                await exchange.answer(200, self._scale(request, served))
+            case "log" if served.has_log:
+                await _answer_empty_log(exchange, served)
+            case name if not name or (name == "status" and served.has_status):
+                await self._handle_object(exchange, served)
+            case _:
+                raise api_errors.no_such_resource()
+
+    def _scale(self, request: RecordedRequest, served: Served) -> Mapping[str, Any]:
+        key, options = (request.namespace, request.name), _options(request)
+        match request.verb:
+            case "get":
+                return scale.read(served, served.get(key))
+            case "update":
+                body = _json(request.body, "couldn't get version/kind; json parse error")
+                if not isinstance(body, dict):
+                    raise api_errors.bad_request("the object provided is unrecognized (must be of type Scale)")
+                return scale.update(self.objects, served, key, body, options)
+            case "patch":
+                change = _yaml(request.body) if _content_type(request) == _APPLY else _patch_of(request, served)
+                return scale.patch(self.objects, served, key, change, options)
+            case _:
+                raise api_errors.method_not_allowed()
+
+    async def _handle_object(self, exchange: Exchange, served: Served) -> None:
+        request = exchange.request
         key = (request.namespace, request.name)
         match request.verb:
             case "list":
@@ -71,21 +98,9 @@ class Verbs:
         return 200, self.objects.update(served, key, obj, _options(request)).whole
 
     def _patch(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
-        kind = request.headers.get("content-type", "").partition(";")[0].strip()
-        if kind == _APPLY:
+        if _content_type(request) == _APPLY:
             return self._apply(request, served)
-        if request.flag("force"):
-            raise api_errors.invalid_option("patch", "force", "Forbidden", "may not be specified for non-apply patch")
-        if kind not in _PATCHES and not (kind == _STRATEGIC and served.built_in):
-            accepted = ", ".join((*_PATCHES, *([_STRATEGIC] if served.built_in else []), _APPLY))
-            message = f"the body of the request was in an unknown format - accepted media types include: {accepted}"
-            raise StatusError(415, "UnsupportedMediaType", message)
-        patch, key = _json(request.body, "error decoding patch"), (request.namespace, request.name)
-        wanted = list if kind == _PATCHES[0] else dict
-        if not isinstance(patch, wanted) or (wanted is list and not all(isinstance(step, dict) for step in patch)):
-            raise api_errors.bad_request(
-                f"error decoding patch: a {kind} must be a JSON {'list' if wanted is list else 'object'}"
-            )
+        patch, key = _patch_of(request, served), (request.namespace, request.name)
         return 200, self.objects.patch(served, key, patch, _options(request)).whole
 
     def _apply(self, request: RecordedRequest, served: Served) -> tuple[int, bytes]:
@@ -133,6 +148,47 @@ class Verbs:
             if selected(stored):
                 self._delete_one(served, key, _delete_options(request))
         return page
+
+
+async def _answer_empty_log(exchange: Exchange, served: Served) -> None:
+    """No container runs here. A test that needs lines gives them with `add_subresource`."""
+    request = exchange.request
+    if request.verb != "get":
+        raise api_errors.method_not_allowed()
+    spec = served.get((request.namespace, request.name)).tree.get("spec") or {}
+    kinds = ("containers", "initContainers", "ephemeralContainers")
+    names = [container.get("name") for kind in kinds for container in spec.get(kind) or ()]
+    wanted = request.query.get("container")
+    if wanted and wanted not in names:
+        raise api_errors.bad_request(f"container {wanted} is not valid for pod {request.name}")
+    if not wanted and len(spec.get("containers") or ()) > 1:
+        choice = " ".join(map(str, names))
+        raise api_errors.bad_request(
+            f"a container name must be specified for pod {request.name}, choose one of: [{choice}]"
+        )
+    await exchange.answer(200 if spec.get("nodeName") else 204, b"", content_type="text/plain")
+
+
+def _content_type(request: RecordedRequest) -> str:
+    return request.headers.get("content-type", "").partition(";")[0].strip()
+
+
+def _patch_of(request: RecordedRequest, served: Served) -> Patch:
+    """Return the body of a PATCH that is no apply."""
+    kind = _content_type(request)
+    if request.flag("force"):
+        raise api_errors.invalid_option("patch", "force", "Forbidden", "may not be specified for non-apply patch")
+    if kind not in _PATCHES and not (kind == _STRATEGIC and served.built_in):
+        accepted = ", ".join((*_PATCHES, *([_STRATEGIC] if served.built_in else []), _APPLY))
+        message = f"the body of the request was in an unknown format - accepted media types include: {accepted}"
+        raise StatusError(415, "UnsupportedMediaType", message)
+    patch: Patch = _json(request.body, "error decoding patch")
+    wanted = list if kind == _PATCHES[0] else dict
+    if not isinstance(patch, wanted) or (wanted is list and not all(isinstance(step, dict) for step in patch)):
+        raise api_errors.bad_request(
+            f"error decoding patch: a {kind} must be a JSON {'list' if wanted is list else 'object'}"
+        )
+    return patch
 
 
 def _options(request: RecordedRequest) -> WriteOptions:

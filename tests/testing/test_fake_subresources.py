@@ -1,0 +1,49 @@
+"""`scale` and `log`, as a program calls them. tests/real compares the answers with a real server's."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+from kubernetes_asyncio.client import ApiException, AppsV1Api, CoreV1Api
+
+from informer.core.resource import Resource
+from informer.testing import FakeApiServer, SubresourceCall
+from tests.support import PODS
+
+from .conftest import Http, widget
+
+DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
+MERGE = "application/merge-patch+json"
+
+
+async def test_a_program_that_scales_and_reads_logs(server: FakeApiServer):
+    """When a program scales a Deployment and reads a log, it should be served, and the role should allow both."""
+    server.add_resource(DEPLOYMENTS)
+    server.create(DEPLOYMENTS, {"metadata": {"name": "d"}, "spec": {"replicas": 1}})
+    server.create(PODS, {"metadata": {"name": "p"}, "spec": {"nodeName": "n"}})
+
+    async def lines(call: SubresourceCall) -> tuple[int, str]:
+        return 200, f"{call.name} is up\n"
+
+    async with server.api_client() as api:
+        scale = await AppsV1Api(api).patch_namespaced_deployment_scale("d", "default", {"spec": {"replicas": 3}})
+        assert scale.spec.replicas == server.get(DEPLOYMENTS, "d")["spec"]["replicas"] == 3
+        assert await CoreV1Api(api).read_namespaced_pod_log("p", "default") == ""
+        with pytest.raises(ApiException, match="404"):
+            await CoreV1Api(api).read_namespaced_pod_log("gone", "default")
+        server.add_subresource(PODS, "log", lines)
+        assert await CoreV1Api(api).read_namespaced_pod_log("p", "default") == "p is up\n"
+    verbs = {rule["resources"][0]: rule["verbs"] for rule in yaml.safe_load(server.role("x"))["rules"]}
+    assert verbs == {"deployments/scale": ["patch"], "pods/log": ["get"]}
+
+
+async def test_a_custom_resource_has_a_scale_on_request(server: FakeApiServer, http: Http):
+    """When a custom resource is added with `scale=True`, it should have one; without, it should not."""
+    pools = Resource("example.test", "v1", "pools", kind="Pool")
+    server.add_resource(pools, scale=True)
+    server.create(pools, widget("a"))
+    path, patch = "/apis/example.test/v1/namespaces/team-a/{}/a/scale", {"spec": {"replicas": 2}}
+    assert (await http("PATCH", path.format("pools"), patch, kind=MERGE))[1]["spec"] == patch["spec"]
+    assert server.get(pools, "a", namespace="team-a")["metadata"]["generation"] == 2
+    status, refusal = await http("PATCH", path.format("widgets"), patch, kind=MERGE)
+    assert (status, refusal["message"]) == (404, "the server could not find the requested resource")
