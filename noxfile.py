@@ -33,10 +33,10 @@ THREADS = {"EVICTION_HAMMER_SECONDS": os.environ.get("EVICTION_HAMMER_SECONDS", 
 # A test that hangs fails with the stacks of its threads, and the others go on.
 NO_HANGS = ("--override-ini=faulthandler_timeout=600", "--override-ini=faulthandler_exit_on_timeout=true")
 NEWEST, OLDEST = "tests/constraints.txt", "tests/constraints-oldest.txt"
-# What mypy says does not depend on the other packages, and some sessions do without it.
-UNTYPED = ("--ignore=tests/test_typing.py", "--deselect=tests/docs/test_programs.py::test_programs_are_typed")
+PARALLEL = ("--numprocesses=auto", "--dist=worksteal")
+QUICK, WITHOUT_SERVERS = "not (real or types or long)", "not (real or types)"
 
-nox.options.sessions = ["tests", "lint", "types", "docs"]
+nox.options.sessions = ["tests", "faults", "lint", "types", "docs"]
 
 
 def _install(session: nox.Session, *groups: str, constraints: str = NEWEST) -> None:
@@ -64,9 +64,9 @@ def _cluster(session: nox.Session) -> Iterator[None]:
 
 @nox.session
 def tests(session: nox.Session) -> None:
-    """The tests that need no server, on the running Python and all of its cores."""
-    _install(session, "tests", "types", "clients", "peers")
-    _pytest(session, "-m", "not real", "--numprocesses=auto", "--dist=worksteal", *NO_HANGS, env=THREADS)
+    """The quick tests that need no server, on the running Python and all of its cores."""
+    _install(session, "tests", "clients", "peers")
+    _pytest(session, "-m", QUICK, *PARALLEL, *NO_HANGS, env=THREADS)
 
 
 @nox.session(python=["3.13t", "3.14t"], tags=["free-threaded"])
@@ -79,22 +79,22 @@ def threads(session: nox.Session) -> None:
 @nox.session(python=OTHERS, tags=["all-pythons"])
 def tests_on(session: nox.Session) -> None:
     """The same on the other supported Pythons, where installed."""
-    _install(session, "tests", "types", "clients", "peers")
-    _pytest(session, "-m", "not real")
+    _install(session, "tests", "clients", "peers")
+    _pytest(session, "-m", WITHOUT_SERVERS)
 
 
 @nox.session
 def coverage(session: nox.Session) -> None:
     """The same tests, and which lines they reach."""
-    _install(session, "tests", "types", "clients", "peers")
-    session.run("coverage", "run", "-m", "pytest", "-m", "not real", *session.posargs)
+    _install(session, "tests", "clients", "peers")
+    session.run("coverage", "run", "-m", "pytest", "-m", WITHOUT_SERVERS, *session.posargs)
     session.run("coverage", "report", "--skip-covered", "--show-missing")
 
 
 @nox.session
 def real(session: nox.Session) -> None:
     """The tests on a control plane of their own, or on the servers whose kubeconfigs INFORMER_TEST_KUBECONFIGS names."""
-    _install(session, "tests", "types", "clients", "peers")
+    _install(session, "tests", "clients", "peers")
     # More processes than cores, since these tests mostly wait. By file, since the tests of a file may share a server.
     parallel = ("--numprocesses=4", "--dist=loadfile")
     with _cluster(session):
@@ -112,9 +112,9 @@ def package(session: nox.Session) -> None:
 
 @nox.session
 def faults(session: nox.Session) -> None:
-    """Random schedules of every fault for as long as you like: `INFORMER_FAULT_EXAMPLES=5000 nox -s faults`."""
-    _install(session, "tests")
-    _pytest(session, "tests/faults", env={"INFORMER_FAULT_EXAMPLES": os.environ.get("INFORMER_FAULT_EXAMPLES", "1000")})
+    """The long simulations, with fixed examples. `INFORMER_FAULT_EXAMPLES=5000 nox -s faults` tries so many new ones."""
+    _install(session, "tests", "clients", "peers")
+    _pytest(session, "-m", "long and not real", *PARALLEL)
 
 
 @nox.session
@@ -135,7 +135,7 @@ def fuzz(session: nox.Session) -> None:
 def newest(session: nox.Session) -> None:
     """The tests on today's newest releases of everything."""
     session.install("-e", ".", *(f"--group={group}" for group in ("tests", "types", "clients", "peers")))
-    _pytest(session, "-m", "not real", "--numprocesses=auto", "--dist=worksteal")
+    _pytest(session, "-m", "not real", *PARALLEL)
 
 
 @nox.session(python=SUPPORTED[0])
@@ -145,7 +145,7 @@ def oldest(session: nox.Session) -> None:
     Without the official package, whose asyncio client wants a newer aiohttp; nothing of it is required.
     """
     _install(session, "tests", constraints=OLDEST)
-    _pytest(session, "-m", "not real", "--numprocesses=auto", "--dist=worksteal", *UNTYPED)
+    _pytest(session, "-m", WITHOUT_SERVERS, *PARALLEL)
 
 
 @nox.session
@@ -207,8 +207,9 @@ def lint(session: nox.Session) -> None:
 @nox.session
 def types(session: nox.Session) -> None:
     """mypy --strict over both packages, and over programs that use them as a user would."""
-    _install(session, "types")
+    _install(session, "types", "clients", "peers")
     session.run("mypy", "--strict", "informer", "eviction", "tests/typing", "docs/examples")
+    _pytest(session, "-m", "types", "tests/test_typing.py", "tests/docs")
 
 
 @nox.session

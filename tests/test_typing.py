@@ -1,4 +1,4 @@
-"""What a type checker says of programs that use the packages: one that is right, and many mistakes."""
+"""A type checker finds the mistakes of a program that uses the packages."""
 
 from __future__ import annotations
 
@@ -16,13 +16,7 @@ def mypy(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=600)
 
 
-@pytest.mark.real_time
-def test_programs() -> None:
-    """When mypy --strict reads them, it should accept the right program and see each mistake of the other one."""
-    done = mypy("tests/typing")
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
+@pytest.mark.types
 @pytest.mark.real_time
 def test_mistakes_are_seen(tmp_path: Path) -> None:
     """When the ignores are taken away, mypy should report an error on every line that had one, and on no other."""

@@ -40,6 +40,7 @@ def server() -> Iterator[runs.Server]:
         yield started
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("row", IN_PYTHON.values(), ids=IN_PYTHON)
 def test_every_row_that_needs_no_other_program_runs(row: Row, server: runs.Server, capsys: pytest.CaptureFixture[str]):
     """When a row is measured over a few objects, it should give costs per object and per event.

@@ -102,6 +102,7 @@ async def test_list(scope: dict, found: list[str]):
         ({"namespace": ""}, ["n2/broken"]),
         ({"namespace": "n1"}, []),
         ({"namespace": "n2"}, ["n2/broken"]),
+        ({"namespace": "n"}, []),
         ({"label_selector": "app=db"}, ["n2/broken"]),
         ({"label_selector": "app=web"}, []),
         ({"namespace": "n1", "label_selector": "app=db"}, []),

@@ -7,6 +7,7 @@ import os
 from contextlib import suppress
 
 import hypothesis
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -158,6 +159,7 @@ TROUBLES = st.tuples(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=EXAMPLES or 12, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 @example(
     [("change", "a", 0, 0.0), ("relist", "a", 0, 1), ("relist", "a", 0, 0.0)]

@@ -126,6 +126,7 @@ async def test_a_field_selector(server: FakeApiServer) -> None:
     assert calls == ["a/here"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 async def test_any_history(server: FakeApiServer, seed: int) -> None:
     """When labels come and go among deletions, lost watches and failures, it should finalize all that is deleted and nothing else."""

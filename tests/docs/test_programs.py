@@ -406,6 +406,7 @@ async def test_program(name: str, caplog: pytest.LogCaptureFixture) -> None:
     assert [record.getMessage() for record in caplog.records if record.name == "informer.handlers"] == []
 
 
+@pytest.mark.types
 @pytest.mark.real_time
 def test_programs_are_typed(tmp_path: Path) -> None:
     """When mypy --strict reads the programs of the README and of the pages, it should accept every one."""

@@ -314,6 +314,7 @@ SILENT_MINUTES = Act(
 TWO_AND_SILENCE = Act(4000.0, [faults.NoAnswer()], [faults.Cut(after_lines=2, then=End.STALL)], 10.0)
 
 
+@pytest.mark.long
 @given(settings_of(st.sampled_from([None, None, 400.0])), acts(WATCHES))
 @example(Setting(), [SILENT_MINUTES])
 @example(Setting(bookmarks=None), [TWO_AND_SILENCE])
@@ -325,6 +326,7 @@ def test_any_server(setting: Setting, played: list[Act]) -> None:
     run(survive(setting, played))
 
 
+@pytest.mark.long
 @given(settings_of(st.sampled_from([60.0, 400.0])), acts(st.one_of(WATCHES, st.just(faults.DropEvents()))))
 @settings(thorough, max_examples=EXAMPLES or 5)
 def test_a_server_that_loses_events(setting: Setting, played: list[Act]) -> None:

@@ -187,6 +187,7 @@ UNMARKED = [
 ]
 
 
+@pytest.mark.long
 @given(MODES, SCHEDULES)
 @example(Mode(), LATE)
 @example(Mode(), UNSEEN)
@@ -224,6 +225,7 @@ def test_any_schedule(mode: Mode, steps: list[Step]) -> None:
         raise
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 async def test_every_fault(initial_list: Literal["list", "stream"]) -> None:
     """When every fault there is has come one after the other, more often than the limiter's burst, it should be as above."""

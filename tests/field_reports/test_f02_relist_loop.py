@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import kubernetes_asyncio.client  # noqa: F401  # its 30 MB are not what is measured
+import pytest
 
 from informer import Quarantine
 from informer.testing.faults import Wait
@@ -30,6 +31,7 @@ def tracing() -> Iterator[None]:
         tracemalloc.stop()
 
 
+@pytest.mark.long
 async def test_f02_two_hundred_watches_cost_no_list_and_no_memory(world: World) -> None:
     good = [W(f"good-{i}", "1", spec={"drainTimeout": "24h"}) for i in range(GOOD)]
     bad = [W(f"bad-{i}", "1", spec={"drainTimeout": "1d", "tier": "x" * 2000}) for i in range(BAD)]

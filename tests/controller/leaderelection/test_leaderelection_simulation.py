@@ -33,6 +33,7 @@ def schedule(seed: int) -> tuple[list[float], list[Trouble]]:
     return rates, sorted(troubles, key=lambda trouble: trouble.at)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", range(10))
 def test_any_schedule(part: int) -> None:
     """When anything happens to the candidates in any order, no leader should write beside its successor, no process should

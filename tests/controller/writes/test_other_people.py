@@ -170,6 +170,7 @@ def _ties(obj: Any) -> set[tuple[str, str]]:
     return {(obj["metadata"]["uid"], one["uid"]) for one in obj["metadata"].get("ownerReferences", ())}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "4"))))
 async def test_other_people(server, seed):
     """When others act at any moment, they should lose nothing, and the operators should converge without haste."""

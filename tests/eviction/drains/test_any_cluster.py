@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+import pytest
 from attrs import frozen
 from hypothesis import event, example, given, settings
 from hypothesis import strategies as st
@@ -165,6 +166,7 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
         assert {name for name, node in result.nodes.items() if not node.done} == hopeless, str(result)
 
 
+@pytest.mark.long
 @settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
 @given(SCENES)
 @example(Scene([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
