@@ -10,6 +10,8 @@ from contextlib import suppress
 
 from attrs import define, field
 
+from informer.core.timers import EARLY
+
 _log = logging.getLogger("informer.backoff")
 
 RETRY_AFTER_CAP = 300.0
@@ -17,7 +19,7 @@ RETRY_AFTER_CAP = 300.0
 
 
 @define
-class Backoff:
+class RetryDelays:
     """Delays of 0.8 s doubling to 30 s, each plus a random 0-100 % of itself (client-go's figures).
 
     One sequence serves LIST, WATCH and streaming lists. It starts again only once the server has proved healthy:
@@ -56,7 +58,7 @@ class Backoff:
 
     def survived(self, seconds: float) -> bool:
         """Start the sequence again if a watch of that length proves the server healthy; returns True if so."""
-        if seconds < self.healthy_after - 0.001:  # a timer of that length may end a rounding error early
+        if seconds < self.healthy_after - EARLY:
             return False
         self._steps = 0
         self._last = 0.0

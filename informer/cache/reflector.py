@@ -1,6 +1,6 @@
 """Lists, watches, and lists again when no watch helps: keeps a store equal to what a source serves.
 
-`ReflectorState` decides which request comes next, `Backoff` and `Limiter` when, and `IdleTimeout` ends a watch that has
+`ReflectorState` decides which request comes next, `RetryDelays` and `Limiter` when, and `IdleTimeout` ends a watch that has
 gone silent; this module sends the requests. The reflector never ends by itself: whatever a server, a network or an
 object does, it tries again, after a delay that grows.
 """
@@ -17,7 +17,7 @@ from typing import Generic, Literal, Protocol, TypeVar
 
 from attrs import evolve
 
-from informer.cache.backoff import Backoff, Limiter
+from informer.cache.backoff import Limiter, RetryDelays
 from informer.cache.idle_timeout import IdleTimeout
 from informer.cache.reflector_state import (
     LIST_ATTEMPTS,
@@ -26,7 +26,7 @@ from informer.cache.reflector_state import (
     Phase,
     ReflectorState,
     StreamingLists,
-    Watch,
+    WatchRecord,
     is_older,
 )
 from informer.core._aio import TimeSlice
@@ -36,7 +36,7 @@ from informer.core.resource import Resource
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.listerwatcher import activity, timeouts
-from informer.listerwatcher.paging import Pager
+from informer.listerwatcher.paging import pages
 from informer.listerwatcher.protocol import (
     Bookmark,
     Deleted,
@@ -135,7 +135,7 @@ class Reflector(Generic[T]):
         recorder: Recorder,
         initial_list: Literal["list", "stream", "auto"] = "list",
         consistent_first_list: bool = True,
-        backoff: Backoff | None = None,
+        backoff: RetryDelays | None = None,
         limiter: Limiter | None = None,
         rng: Callable[[], float] = random.random,
         request_timeout: float = timeouts.REQUEST,
@@ -147,7 +147,7 @@ class Reflector(Generic[T]):
         self._store = store
         self._connection = connection
         self._recorder = recorder
-        self._backoff = Backoff(rng=rng) if backoff is None else backoff
+        self._backoff = RetryDelays(rng=rng) if backoff is None else backoff
         self._limiter = Limiter() if limiter is None else limiter
         self._rng = rng
         self._request_timeout = request_timeout
@@ -356,8 +356,8 @@ class Reflector(Generic[T]):
         return await self._fetch_pages(ListOptions(resource_version="", limit=None))
 
     async def _fetch_pages(self, options: ListOptions) -> tuple[PendingList[T], str]:
-        pending, pager = self._store.collect(), Pager(self._source, self._state.name)
-        version = None
+        pending = self._store.collect()
+        versions: list[str] = []
 
         def add(item: Item[T] | Withheld) -> None:
             try:  # as `store_errors()`, which would cost time for each object
@@ -365,19 +365,18 @@ class Reflector(Generic[T]):
             except Exception as error:
                 raise StoreError from error
 
-        while True:
-            try:
-                page = await pager.fetch(evolve(options, request_timeout=self._request_timeout), add)
-            except ApiError as error:
-                if error.expired and options.continue_token and options.limit is not None:
-                    raise _TokenExpiredError(str(error)) from error
-                raise
-            self._state.on_page(more=bool(page.continue_token))
-            version = page.resource_version if version is None else version
-            pending.unidentifiable += page.unidentifiable
-            if not page.continue_token:
-                return pending, version
-            options = ListOptions(limit=options.limit, continue_token=page.continue_token)
+        options = evolve(options, request_timeout=self._request_timeout)
+        try:
+            async for page in pages(self._source, options, add, name=self._state.name):
+                self._state.on_page(more=bool(page.continue_token))
+                versions.append(page.resource_version)
+                pending.unidentifiable += page.unidentifiable
+        except ApiError as error:
+            if error.expired and versions and options.limit is not None:
+                raise _TokenExpiredError(str(error)) from error
+            raise
+        # An aggregated API may give later pages newer versions. A watch from there would miss changes of the first page.
+        return pending, versions[0]
 
     async def _publish(self, pending: PendingList[T], version: str) -> None:
         if not version:  # and no watch without a version: it would miss the deletes between the two
@@ -407,7 +406,7 @@ class Reflector(Generic[T]):
         )
         with activity.reported_to(idle.heard):
             async with self._source.watch(options) as events, idle:
-                watch = Watch(state.version, asyncio.get_running_loop().time(), heard=stream)
+                watch = WatchRecord(state.version, asyncio.get_running_loop().time(), heard=stream)
                 if stream:
                     state.streams.on_opened()
                     await self._fetch_and_publish(self._stream_list(events, idle))
@@ -441,7 +440,7 @@ class Reflector(Generic[T]):
                 pending.unidentifiable += event.unidentifiable
         raise ApiError(f"watch {self._state.name}: the stream ended before its list was complete", reason="StreamEnded")
 
-    async def _follow(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: Watch) -> None:
+    async def _follow(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord) -> None:
         """Apply changes until the watch ends, and report how it went."""
         loop = asyncio.get_running_loop()
         healthy = loop.call_later(self._backoff.healthy_after, self._recover_if_healthy, watch)
@@ -463,7 +462,7 @@ class Reflector(Generic[T]):
         if watch.confirmed_at == loop.time() and not self._state.overdue:
             self._connection.confirmed()
 
-    async def _apply_changes(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: Watch) -> None:
+    async def _apply_changes(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord) -> None:
         store, state, connection, clock = self._store, self._state, self._connection, asyncio.get_running_loop().time
         time_slice, moved, confirms_from = TimeSlice(), False, watch.opened + SHORT_WATCH_SECONDS
         async for event in events:
@@ -501,7 +500,7 @@ class Reflector(Generic[T]):
             self._state.on_bookmark(bookmark.resource_version)
             idle.bookmark()
 
-    def _recover_if_healthy(self, watch: Watch) -> None:
+    def _recover_if_healthy(self, watch: WatchRecord) -> None:
         """Forget the failures once a watch has lasted long enough."""
         if self._backoff.survived(asyncio.get_running_loop().time() - watch.opened):
             self._state.on_healthy()

@@ -53,7 +53,7 @@ class Phase(enum.Enum):
 
 
 @define
-class Watch:
+class WatchRecord:
     """The record of one watch.
 
     Attributes:
@@ -253,7 +253,7 @@ class ReflectorState:
         else:
             self._confirmed(now)
 
-    def on_watch_end(self, watch: Watch, now: float) -> None:
+    def on_watch_end(self, watch: WatchRecord, now: float) -> None:
         """Note the end of a watch that was open. If it was an error, `on_error` follows."""
         lasted = now - watch.opened
         self._silent_seconds = 0.0 if watch.heard else self._silent_seconds + lasted

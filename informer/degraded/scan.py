@@ -15,7 +15,7 @@ from informer.core.quarantined import QuarantinedObject
 from informer.degraded.lister_watcher import DegradedListerWatcher
 from informer.degraded.quarantine import Quarantine
 from informer.listerwatcher import timeouts
-from informer.listerwatcher.paging import Pager
+from informer.listerwatcher.paging import pages
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Withheld
 from informer.models.reader import Reader
 
@@ -82,23 +82,20 @@ async def scan(
 
 
 async def _report(source: DegradedListerWatcher[object], options: ListOptions) -> ScanReport:
-    pager = Pager(source, str(source.resource))
-    checked = unidentifiable = 0
+    checked = in_whole_pages = unidentifiable = 0
 
     def count(_item: Item[object] | Withheld) -> None:
         nonlocal checked
         checked += 1
 
     while True:
-        before = checked
         try:
-            page = await pager.fetch(options, count)
+            async for page in pages(source, options, count):
+                in_whole_pages, options = checked, evolve(options, continue_token=page.continue_token)
+                unidentifiable += page.unidentifiable
         except AnswerTooLargeError:  # some kinds have a megabyte per object
             if options.limit is None or options.limit == 1:
                 raise
-            checked, options = before, evolve(options, limit=max(1, options.limit // 4))
-            continue
-        unidentifiable += page.unidentifiable
-        if not page.continue_token:
+            checked, options = in_whole_pages, evolve(options, limit=max(1, options.limit // 4))
+        else:
             return ScanReport(checked, tuple(source.quarantine.values()), unidentifiable)
-        options = evolve(options, continue_token=page.continue_token)

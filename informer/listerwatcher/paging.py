@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Generic, TypeVar
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
 from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError
@@ -31,6 +31,23 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
             await time_slice.yield_to_loop()
         on_item(item)
     return Page([], page.resource_version, page.continue_token, page.unidentifiable)
+
+
+async def pages(
+    source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T], *, name: str = ""
+) -> AsyncIterator[Page[T]]:
+    """Fetch the pages of a LIST, beginning with that of `options`, and yield each once `on_item` has had its items.
+
+    Raises:
+        ApiError: also when the server repeats itself; `name` stands for the source then, by default its resource.
+    """
+    pager = Pager(source, name or str(source.resource))
+    while True:
+        page = await pager.fetch(options, on_item)
+        yield page
+        if not page.continue_token:
+            return
+        options = evolve(options, resource_version=None, continue_token=page.continue_token)
 
 
 @define

@@ -10,26 +10,26 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from informer.cache.backoff import RETRY_AFTER_CAP, Backoff, Limiter
+from informer.cache.backoff import RETRY_AFTER_CAP, Limiter, RetryDelays
 from informer.testing.virtual import run
 
 
 def test_growth() -> None:
     """When failures follow each other, the delays should double from 0.8 s to 30 s."""
-    backoff = Backoff(rng=lambda: 0.0)
+    backoff = RetryDelays(rng=lambda: 0.0)
     assert [backoff.next() for _ in range(8)] == [0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30.0, 30.0]
 
 
 def test_jitter() -> None:
     """When chance is at its highest, each delay should be nearly twice as long."""
-    backoff = Backoff(rng=lambda: 0.75)
+    backoff = RetryDelays(rng=lambda: 0.75)
     assert [backoff.next() for _ in range(2)] == [pytest.approx(1.4), pytest.approx(2.8)]
 
 
 @given(st.lists(st.floats(0, 1, exclude_max=True), min_size=1, max_size=2000).map(iter), st.data())
 def test_bounds(chances: Iterator[float], data: st.DataObject) -> None:
     """When anything goes on for any time, each delay should lie within its bounds, and no count should overflow."""
-    backoff = Backoff(rng=lambda: next(chances, 0.5))
+    backoff = RetryDelays(rng=lambda: next(chances, 0.5))
     for step in range(data.draw(st.sampled_from([1, 5, 50, 1200]))):
         low = min(30.0, 0.8 * 2.0 ** min(step, 10))
         assert low <= backoff.next() <= 2 * low
@@ -38,7 +38,7 @@ def test_bounds(chances: Iterator[float], data: st.DataObject) -> None:
 @given(st.floats(1000, 1e7), st.floats(0, 1, exclude_max=True))
 def test_a_timer_of_that_length(opened: float, chance: float) -> None:
     """When a watch has lasted until a timer of `healthy_after` seconds fired, it should have lasted long enough."""
-    backoff = Backoff(rng=lambda: chance)
+    backoff = RetryDelays(rng=lambda: chance)
     for _ in range(8):
         backoff.next()
     assert backoff.survived((opened + backoff.healthy_after) - opened)
@@ -47,23 +47,23 @@ def test_a_timer_of_that_length(opened: float, chance: float) -> None:
 @given(st.floats(allow_nan=True, allow_infinity=True), st.floats(0, 1, exclude_max=True))
 def test_any_retry_after(seconds: float, chance: float) -> None:
     """When a source hands on any number as Retry-After, the delay should stay finite, positive and bounded."""
-    delay = Backoff(rng=lambda: chance).next(seconds)
+    delay = RetryDelays(rng=lambda: chance).next(seconds)
     assert 0.8 <= delay <= RETRY_AFTER_CAP + 1
 
 
 @pytest.mark.parametrize(("retry_after", "low"), [(7.0, 7.0), (0.1, 0.8), (0.0, 0.8), (299.0, 299.0), (86400.0, 300.0)])
 def test_retry_after_is_a_floor(retry_after: float, low: float) -> None:
     """When the server asks to wait, the delay should be no shorter than that or our own, at most 5 min, and jittered."""
-    assert Backoff(rng=lambda: 0.0).next(retry_after) == low
-    assert Backoff(rng=lambda: 0.9).next(retry_after) > low
+    assert RetryDelays(rng=lambda: 0.0).next(retry_after) == low
+    assert RetryDelays(rng=lambda: 0.9).next(retry_after) > low
 
 
 def test_cap_is_said(caplog: pytest.LogCaptureFixture) -> None:
     """When Retry-After is cut short, a log line should say so; otherwise none."""
     with caplog.at_level(logging.DEBUG):
-        Backoff().next(300.0)
+        RetryDelays().next(300.0)
         assert not caplog.records
-        Backoff().next(86400.0)
+        RetryDelays().next(86400.0)
     assert [record.getMessage() for record in caplog.records] == ["the server asks to wait 86400 s; waiting 300 s"]
 
 
@@ -85,7 +85,7 @@ def test_cap_is_said(caplog: pytest.LogCaptureFixture) -> None:
 )
 def test_reset(steps: int, retry_after: float | None, lived: float, reset: bool) -> None:
     """When a watch lived at least 10 s and longer than its own last delay, the sequence should start again, else go on."""
-    backoff = Backoff(rng=lambda: 0.0)
+    backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(steps):
         backoff.next(retry_after)
     assert backoff.survived(lived) is reset
@@ -94,7 +94,7 @@ def test_reset(steps: int, retry_after: float | None, lived: float, reset: bool)
 
 def test_an_outage_has_about_one_attempt_a_minute() -> None:
     """When an outage lasts 30 min and no watch ever lives, there should be no more attempts than client-go before 0.36."""
-    backoff = Backoff(rng=lambda: 0.5)
+    backoff = RetryDelays(rng=lambda: 0.5)
     time, attempts = 0.0, 0
     while time < 1800:
         time += backoff.next()

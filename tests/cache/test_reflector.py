@@ -15,7 +15,7 @@ from attrs import Factory, define
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from informer.cache.backoff import Backoff, Limiter
+from informer.cache.backoff import Limiter, RetryDelays
 from informer.cache.reflector import Reflector, describe
 from informer.client.lister_watcher import ApiListerWatcher
 from informer.core.errors import AnswerTooLargeError, ApiError, InformerError, ItemTooLargeError, StreamBrokenError
@@ -248,7 +248,7 @@ async def running(
         connection=connection,
         recorder=counter,
         initial_list=initial_list,
-        backoff=Backoff(rng=lambda: chance),
+        backoff=RetryDelays(rng=lambda: chance),
         limiter=Limiter(burst=10_000) if limiter is None else limiter,
         rng=lambda: chance,
         **options,
@@ -403,6 +403,12 @@ ROWS: list[Row] = [
         [page("10", "a", token="t1"), page("10", "b", token="t2"), page("10", "c")],
         [FIRST, (0, "PAGE t1 500 -"), (0, "PAGE t2 500 -"), (0, "WATCH '10'")],
         ["all 10: a b c"],
+    ),
+    (
+        "pages of several versions: the first counts",
+        [page("10", "a", token="t1"), page("12", "b")],
+        [FIRST, (0, "PAGE t1 500 -"), (0, "WATCH '10'")],
+        ["all 10: a b"],
     ),
     (
         "pages at first: pages later",

@@ -13,7 +13,7 @@ from informer.cache.reflector_state import (
     Phase,
     ReflectorState,
     StreamingLists,
-    Watch,
+    WatchRecord,
     is_decimal,
     is_older,
 )
@@ -52,7 +52,7 @@ def watched(
     at: float = 0.0,
 ) -> Phase:
     """Let a watch be open for so long, and return what follows. `late`: it brought something after its first second."""
-    watch = Watch(
+    watch = WatchRecord(
         state.version, at, heard=heard or late, confirmed_at=at + lived if late else None, clean=error is None
     )
     state.advance(version)

@@ -30,7 +30,7 @@ from informer import (
     Updated,
     WatchOptions,
 )
-from informer.cache.backoff import Backoff, Limiter
+from informer.cache.backoff import Limiter, RetryDelays
 from informer.cache.reflector import Reflector
 from informer.cache.store import Cache
 from informer.health.metrics import Recorder
@@ -233,7 +233,7 @@ async def following(
 
 @asynccontextmanager
 async def reflecting(
-    source: Scripted, *, backoff: Backoff | None = None, rng: Callable[[], float] = lambda: 0.0
+    source: Scripted, *, backoff: RetryDelays | None = None, rng: Callable[[], float] = lambda: 0.0
 ) -> AsyncIterator[Cache[KubeObject]]:
     """A reflector alone, without jitter and without the limit on requests, so that delays can be told exactly."""
     cache: Cache[KubeObject] = Cache()
@@ -243,7 +243,7 @@ async def reflecting(
         cache,
         connection=ConnectionStatus(clock=loop.time, deadline=1000),
         recorder=Recorder(),
-        backoff=Backoff(rng=lambda: 0.0) if backoff is None else backoff,
+        backoff=RetryDelays(rng=lambda: 0.0) if backoff is None else backoff,
         limiter=Limiter(burst=1_000_000),
         rng=rng,
     )

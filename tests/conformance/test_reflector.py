@@ -19,7 +19,7 @@ from informer import (
     SharedInformer,
     WatchOptions,
 )
-from informer.cache.backoff import Backoff
+from informer.cache.backoff import RetryDelays
 from informer.client.decoder import ItemDecoder
 from informer.client.list_reader import ListReader
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
@@ -49,7 +49,7 @@ TOO_MANY = ApiError("slow down", status=429, reason="TooManyRequests")
 INTERNAL = ApiError("etcdserver: no leader", status=500, reason="InternalError")
 
 
-class Counting(Backoff):
+class Counting(RetryDelays):
     """A backoff that counts how often it is asked."""
 
     asked = 0
@@ -354,7 +354,7 @@ async def test_delays_while_the_connection_is_refused(times: int) -> None:
 async def test_other_delays() -> None:
     """When other delays are given, exactly these should be waited."""
     source = Scripted(watches=[ConnectionRefusedError("refused")] * 5)
-    async with reflecting(source, backoff=Backoff(base=0.01, cap=0.1, rng=lambda: 0.0)):
+    async with reflecting(source, backoff=RetryDelays(base=0.01, cap=0.1, rng=lambda: 0.0)):
         await asyncio.sleep(1)
     assert source.delays == [0.0, 0.01, 0.02, 0.04, 0.08, 0.1]
 

@@ -29,7 +29,7 @@ from tests.docs.pages import page, tables
 from tests.support import PODS
 
 OPTIONS = InformerOptions()
-DELAYS = backoff.Backoff(rng=lambda: 0.0)
+DELAYS = backoff.RetryDelays(rng=lambda: 0.0)
 LIMITER = backoff.Limiter()
 MIB = 1 << 20
 

@@ -114,7 +114,7 @@ DEATHS: dict[str, tuple[str, Callable[..., Any], Callable[[Rig], object]]] = {
     "the resync": ("informer.cache.store.Cache.resync", later_bug, lambda _: None),
     "the connection": ("informer.health.status.ConnectionStatus.failed", bug, Rig.fail),
     "the state": ("informer.cache.reflector_state.ReflectorState.on_error", bug, Rig.fail),
-    "the backoff": ("informer.cache.backoff.Backoff.next", bug, Rig.fail),
+    "the backoff": ("informer.cache.backoff.RetryDelays.next", bug, Rig.fail),
     "the limiter": ("informer.cache.backoff.Limiter.wait", later_bug, Rig.fail),
 }
 

@@ -20,7 +20,7 @@ from prometheus_client import CollectorRegistry
 
 from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, RefusalKind
 from informer import SharedInformer
-from informer.cache.backoff import Backoff
+from informer.cache.backoff import RetryDelays
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
@@ -252,7 +252,7 @@ SCRAPE, BEGIN, END = 30, 600, 2 * 3600
 
 def failures(latency: float, retry_after: float | None = None, *, minutes: float = 110) -> list[float]:
     """When the requests of an outage fail, in seconds: at the informer's own pace, each after `latency`."""
-    backoff, time, times = Backoff(rng=random.Random(1).random), float(BEGIN), []
+    backoff, time, times = RetryDelays(rng=random.Random(1).random), float(BEGIN), []
     while (time := time + latency) < BEGIN + 60 * minutes:
         times.append(time)
         time += backoff.next(retry_after)

@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from kubernetes_asyncio.client import ApiException
 
-from informer.cache.backoff import Backoff
+from informer.cache.backoff import RetryDelays
 from tests.clients import CLIENTS
 from tests.real.clusters import NONE_NAMED, Cluster, cluster_of, kubeconfigs
 
@@ -85,7 +85,7 @@ def _kubectl() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def _short_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     """An informer tries again after 4 s at most, not after a minute. How delays grow is shown on the virtual clock."""
-    monkeypatch.setattr("informer.cache.reflector.Backoff", functools.partial(Backoff, cap=2.0))
+    monkeypatch.setattr("informer.cache.reflector.RetryDelays", functools.partial(RetryDelays, cap=2.0))
 
 
 @pytest.fixture
