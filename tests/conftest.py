@@ -4,6 +4,7 @@ Property tests take the same examples each time, so that a change is judged by w
 else. With INFORMER_FAULT_EXAMPLES set, as by `nox -s faults`, they explore.
 
 INFORMER_TEST_HOST=eager (Python 3.12 or newer) gives each loop an eager task factory; `uvloop` replaces those of real time.
+INFORMER_TEST_HOST=ticking makes every virtual clock a `TickingLoop`'s; tests marked `ticking_too` always run on one as well.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 from informer.testing.virtual import VirtualTimeLoop
-from tests.hosts import HOSTS, eager
+from tests.hosts import HOSTS, TickingLoop, eager
 
 USER_ENVIRONMENT = dict(os.environ)
 
@@ -37,13 +38,18 @@ else:
     # of tests, would change the examples of all. There is no setting for it; tests/test_examples.py notices when this has no effect.
     providers._get_local_constants = providers.Constants
 
+if os.environ.get("INFORMER_TEST_HOST") == "ticking":
+    VirtualTimeLoop.time = TickingLoop.time  # also for the tests that make a loop themselves
+
 
 def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
     host = os.environ.get("INFORMER_TEST_HOST", "asyncio")
     if item.get_closest_marker("every_host"):
         return HOSTS
     if item.get_closest_marker("real_time") or item.get_closest_marker("real"):
-        return {"real": HOSTS[host]}
+        return {"real": HOSTS["asyncio" if host == "ticking" else host]}
+    if item.get_closest_marker("ticking_too"):
+        return {"virtual": VirtualTimeLoop, "ticking": TickingLoop}
     if item.get_closest_marker("eager_too") and "eager" in HOSTS:
         return {"virtual": VirtualTimeLoop, "eager": eager(VirtualTimeLoop)}
     return {"virtual": eager(VirtualTimeLoop) if host == "eager" else VirtualTimeLoop}

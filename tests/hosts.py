@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import stat
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+
+from informer.testing.virtual import VirtualTimeLoop
 
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
@@ -19,6 +22,22 @@ def eager(new_loop: LoopFactory) -> LoopFactory:
         return loop
 
     return new_eager_loop
+
+
+class TickingLoop(VirtualTimeLoop):
+    """Virtual time that never gives the library the same reading twice, as on a real clock.
+
+    Tests read it rounded, so that they can go on comparing times exactly.
+    """
+
+    def time(self) -> float:
+        reader = sys._getframe(1).f_globals.get("__name__", "")
+        if reader.startswith(("asyncio", "aiohttp", "informer.testing")):
+            return self._now
+        if reader.startswith(("informer.", "eviction.")):
+            self._now = math.nextafter(self._now, math.inf)
+            return self._now
+        return round(self._now, 7)
 
 
 @asynccontextmanager
