@@ -55,6 +55,8 @@ from informer.models.duration import Duration
 from informer.models.metadata import Metadata
 from informer.models.quantity import Quantity
 
+__version__ = "0.2.0"
+
 __all__ = [
     "Added",
     "AnswerTooLargeError",

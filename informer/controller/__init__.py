@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from eviction.requeue import Requeue
 from informer import _moved
 from informer.controller.context import Context
 from informer.controller.controller import Controller
@@ -23,6 +24,7 @@ __all__ = [
     "Leadership",
     "Manager",
     "NotLeaderError",
+    "Requeue",
     "RetryError",
     "TerminalError",
     "WorkItem",

@@ -10,7 +10,6 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from copy import deepcopy
 from functools import partial
-from inspect import isawaitable
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
@@ -18,7 +17,7 @@ from eviction.requeue import Requeue
 from informer.cache.handlers import is_asynchronous
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
-from informer.controller.failures import TerminalError, is_gone
+from informer.controller.failures import TerminalError, is_gone, require_awaitable
 from informer.controller.gate import Gate, HeldKeys
 from informer.controller.names import name_set
 from informer.controller.reporting import Reporter
@@ -107,7 +106,9 @@ class Controller(Generic[M]):
             name, informer, self.add, self._find, self._runs, self._held, self._unselected, lambda: self.started
         )
         self.listens_to = self._triggers.listens_to
-        self._triggers.listen(informer, lambda obj: [obj.key], changed, reads_withheld=True)
+        self._triggers.listen(
+            informer, lambda obj: [obj.key], changed, reads_withheld=True, on_removed=self._triggers.on_removed
+        )
 
     # ------------------------------------------------------------------ for the author
 
@@ -440,12 +441,8 @@ class Controller(Generic[M]):
 
 async def _result(call: Awaitable[Requeue | None], function: Callable[..., object]) -> Requeue | None:
     """Return what a function of the author returned, if it is of the right type."""
-    name = getattr(function, "__qualname__", type(function).__name__)
-    if not isawaitable(call):
-        raise TypeError(
-            f"{name} must be a coroutine function: write `async def`, and asyncio.to_thread for what blocks"
-        )
-    result: object = await call
+    result: object = await require_awaitable(call, function)
     if result is None or isinstance(result, Requeue):
         return result
+    name = getattr(function, "__qualname__", type(function).__name__)
     raise TypeError(f"{name} returned {type(result).__name__}; a Requeue or None is needed")

@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from datetime import timedelta
+from inspect import isawaitable
+from typing import TypeVar
+
+from eviction.requeue import Requeue
 from informer.core.errors import ApiError, NotSyncedError
+
+T = TypeVar("T")
 
 _NO_RESOURCE = ("could not find the requested resource", "404 page not found")
 
@@ -14,7 +22,41 @@ class TerminalError(Exception):
 class RetryError(Exception):
     """Raised by a reconcile function for an expected failure, such as half of the work done: it is retried with backoff, and
     logged in one line without a traceback.
+
+    Args:
+        args: The message.
+        delay: Seconds until the retry, in place of the growing delay. A change still causes a run at once.
+
+    Raises:
+        ValueError: The delay is no finite number.
     """
+
+    _retry = Requeue.DONE  # for a subclass that does not call this __init__
+
+    def __init__(self, *args: object, delay: float | timedelta | None = None) -> None:
+        super().__init__(*args)
+        if delay is not None:
+            self._retry = Requeue.after(delay)
+
+
+def retry_delay(error: BaseException) -> float | None:
+    """Return the seconds after which a failure has asked to be retried, if it has."""
+    return error._retry.delay if isinstance(error, RetryError) else None  # noqa: SLF001 - of this module
+
+
+class NotAsyncError(TerminalError):
+    """A function of the author has done its work inside the call. A retry would only do that work again."""
+
+
+def require_awaitable(result: Awaitable[T], function: Callable[..., object]) -> Awaitable[T]:
+    """Return what a function of the author returned. Only the call can tell: a plain function may return a coroutine."""
+    unchecked: object = result
+    if not isawaitable(unchecked):
+        name = getattr(function, "__qualname__", type(function).__name__)
+        raise NotAsyncError(
+            f"{name} must be a coroutine function: write `async def`, and asyncio.to_thread for what blocks"
+        )
+    return result
 
 
 class DeletedError(ApiError):

@@ -6,21 +6,25 @@ import asyncio
 import logging
 import os
 import signal
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from attrs import evolve
 
+from informer.cache.handlers import require_takes
 from informer.client.connection import connect
 from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import CallsApi
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.controller.controller import Controller, Reconcile
+from informer.controller.endpoints import serving
 from informer.controller.gate import Gate
-from informer.controller.leaderelection.elector import LeaderElector, Leadership
-from informer.controller.names import require_field_manager, require_lease_name
+from informer.controller.leader_task import LeaderTask
+from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
+from informer.controller.names import function_name, require_field_manager, require_lease_name
 from informer.controller.signals import on_signals
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
@@ -40,6 +44,9 @@ _BACKOFF = Backoff()
 _CANCELLED_SECONDS = 5.0
 """How long runs that were cancelled may take to end before the process is ended."""
 _EVENT_SECONDS = 2.0
+
+LAST_ENTERED: dict[str, float] = {}
+"""When a manager last began to use each server. A generated role needs that: no request shows that Events may follow."""
 
 
 class _NoElection:
@@ -109,10 +116,15 @@ class Manager:
         self._api: Any = None if api is None else find_api_client(api)
         self._port = port
         self._grace_period = grace_period
-        self._options = InformerOptions() if options is None else options
+        from prometheus_client import REGISTRY  # noqa: PLC0415 - importing a controller need not cost it
+
+        options = InformerOptions() if options is None else options
+        self._registry = REGISTRY if options.registry is None else options.registry
+        self._options = evolve(options, registry=self._registry)
         self._handle_signals = handle_signals
         self._on_fatal = on_fatal
         self._controllers: dict[str, Controller[Any]] = {}
+        self._tasks: list[LeaderTask] = []
         self._stack = AsyncExitStack()
         self._body: asyncio.Task[Any] | None = None
         self._host: asyncio.Task[None] | None = None
@@ -120,12 +132,36 @@ class Manager:
         self._signalled = False
         self._running = False
         self._ended = asyncio.Event()
-        self._tasks: TaskGroup | None = None  # of the controllers, while this process leads
+        self._group: TaskGroup | None = None  # of controllers and tasks, while this process leads
         self._gate = Gate(name, self._informers, self._controllers.values())
         self._working: dict[Controller[Any], asyncio.Task[None]] = {}
-        self._writer: Writer | None = None
+        self._writer: Writer | None = None  # while this process leads
         self._body_cancelled = False
-        self.leads = False
+
+    @property
+    def api(self) -> Any:
+        """The `ApiClient`, for requests of your own: `await CoreV1Api(manager.api).read_namespaced_secret(…)`.
+
+        Its type is `Any`, so that it fits the API classes of whichever package it is from. Unlike a `Context`, it also writes
+        when this process does not lead.
+
+        Raises:
+            RuntimeError: The manager connects when it is entered, and has not been.
+        """
+        if self._api is None:
+            raise RuntimeError(f"manager {self.name} has no client yet: enter it with `async with`, or await start()")
+        return self._api
+
+    @property
+    def leads(self) -> bool:
+        """True while this process does the work, and its lease, if it needs one, is valid. Safe from any thread."""
+        if (writer := self._writer) is None:
+            return False
+        try:
+            writer.leadership.check()
+        except NotLeaderError:
+            return False
+        return True
 
     # ------------------------------------------------------------------ start and end
 
@@ -148,17 +184,15 @@ class Manager:
         return self
 
     async def _enter(self) -> None:
-        if self._options.registry is None:
-            from prometheus_client import REGISTRY  # noqa: PLC0415 - importing a controller need not cost it
-
-            self._options = evolve(self._options, registry=REGISTRY)
         if self._handle_signals:
             self._stack.enter_context(on_signals(self._on_signal))
-        count_leader(self._options.registry, self.name, 0)
+        count_leader(self._registry, self.name, 0)
         if self._api is None:
             self._api = await self._stack.enter_async_context(connect())
+        LAST_ENTERED[getattr(getattr(self._api, "configuration", None), "host", "")] = time.monotonic()
         if self._port is not None:
-            await self._serve(self._port)
+            probes = {"/livez": self._liveness, "/readyz": self._readiness}
+            await self._stack.enter_async_context(serving(self._port, probes, self._registry))
         self.factory = await self._stack.enter_async_context(InformerFactory(self._api, options=self._options))
         self._stack.push_async_callback(self._end_run)
 
@@ -300,14 +334,30 @@ class Manager:
             timeout=timeout,
             backoff=backoff,
             changed=changed,
-            metrics=ControllerMetrics(self._options.registry, name),
+            metrics=ControllerMetrics(self._registry, name),
         )
-        if self._tasks is not None and not self._stopping.is_set():
-            self._begin(controller, self._tasks)
+        self._begin(controller)
         return controller
 
+    def task(self, function: Callable[[], Awaitable[object]], /, *, name: str = "") -> None:
+        """Run a function while this process leads, such as one that follows a message queue.
+
+        It begins once the caches are ready. It is cancelled before the lease is released, and when the lease is lost. If it
+        raises, that is logged and it starts again after a growing delay. If it returns, it is done.
+
+        Args:
+            function: A coroutine function without arguments.
+            name: For the log; the function's by default.
+
+        Raises:
+            TypeError: It is no function, or needs arguments.
+        """
+        require_takes(function, 0, "a task")
+        self._tasks.append(task := LeaderTask(function, name or function_name(function)))
+        self._begin_task(task)
+
     async def run(self) -> None:
-        """Run the controllers until SIGTERM or `stop()`.
+        """Run the controllers and tasks until SIGTERM or `stop()`.
 
         Raises:
             NotLeaderError: The lease was lost. The process should end: its threads may still be at work.
@@ -324,7 +374,7 @@ class Manager:
         stopping = create_task(self._stopping.wait())
         try:
             await asyncio.wait({work, stopping}, return_when=asyncio.FIRST_COMPLETED)
-            if self.leads:  # else there is nothing to wait for
+            if self._writer is not None:  # else there is nothing to wait for
                 await asyncio.wait({work}, timeout=self._grace_period)
         finally:
             stopping.cancel()
@@ -336,6 +386,7 @@ class Manager:
     async def _cancel(self, work: asyncio.Task[None]) -> None:
         """Cancel the runs that are left. If they do not end, the process has to."""
         left = [f"{name} {key}" for name, controller in self._controllers.items() for key in controller.running]
+        left += [f"task {task.name}" for task in self._tasks if task.active]
         if left:
             _log.warning(
                 "manager %s: cancels %d runs that have not ended: %s", self.name, len(left), ", ".join(left[:10])
@@ -375,8 +426,7 @@ class Manager:
         kind_of = KindLookup(self._api)
         events = EventRecorder(self._api, self.name, kind_of)
         self._writer = Writer(self._api, self.name, leadership, self._informers, kind_of, events)
-        count_leader(self._options.registry, self.name, +1)
-        self.leads = True
+        count_leader(self._registry, self.name, +1)
         try:
             async with TaskGroup() as background:
                 tasks = [
@@ -390,52 +440,38 @@ class Manager:
                 for task in tasks:
                     task.cancel()
         finally:
-            self.leads, self._tasks = False, None
-            count_leader(self._options.registry, self.name, -1)
+            self._writer = self._group = None
+            count_leader(self._registry, self.name, -1)
 
     async def _run_controllers(self) -> None:
-        async with TaskGroup() as self._tasks:
+        async with TaskGroup() as self._group:
             for controller in self._controllers.values():
-                self._begin(controller, self._tasks)
+                self._begin(controller)
+            for leader_task in self._tasks:
+                self._begin_task(leader_task)
             await self._stopping.wait()
+            for leader_task in self._tasks:
+                leader_task.shut_down()
             for controller, task in self._working.items():
                 if controller.started:
                     controller.shut_down()
                 else:
                     task.cancel()
 
-    def _begin(self, controller: Controller[Any], tasks: TaskGroup) -> None:
-        assert self._writer is not None
-        running = self._run_controller(controller, self._writer)
-        self._working[controller] = tasks.create_task(running, name=f"controller {controller.name}")
+    def _begin(self, controller: Controller[Any]) -> None:
+        if self._group is not None and self._writer is not None and not self._stopping.is_set():
+            running = self._run_controller(controller, self._writer)
+            self._working[controller] = self._group.create_task(running, name=f"controller {controller.name}")
+
+    def _begin_task(self, task: LeaderTask) -> None:
+        if self._group is not None and self._writer is not None and not self._stopping.is_set():
+            self._group.create_task(task.run(self._writer.leadership, self._gate.wait), name=f"task {task.name}")
 
     async def _run_controller(self, controller: Controller[Any], writer: Writer) -> None:
         await self._gate.wait(controller)
         await controller.run(writer, self._gate)
 
-    # ------------------------------------------------------------------ HTTP
-
-    async def _serve(self, port: int) -> None:
-        """Serve the probes and the metrics until the end."""
-        from aiohttp import web  # noqa: PLC0415 - importing a controller need not cost it
-
-        async def answer(request: web.Request) -> web.Response:
-            if request.path == "/metrics":
-                from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415
-
-                assert self._options.registry is not None
-                metrics = generate_latest(self._options.registry)
-                return web.Response(body=metrics, headers={"Content-Type": CONTENT_TYPE_LATEST})
-            status, text = self._readiness() if request.path == "/readyz" else self._liveness()
-            return web.Response(status=status, text=text)
-
-        application = web.Application()
-        for path in ("/livez", "/readyz", "/metrics"):
-            application.router.add_get(path, answer)
-        runner = web.AppRunner(application, access_log=None, handle_signals=False)
-        self._stack.push_async_callback(runner.cleanup)
-        await runner.setup()
-        await web.TCPSite(runner, port=port).start()
+    # ------------------------------------------------------------------ probes
 
     def _readiness(self) -> tuple[int, str]:
         """Synced is enough, leading or not: a rolling update waits for new pods to be ready, and the old leader leads till then."""

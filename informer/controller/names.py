@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 _LABEL = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _SUBDOMAIN = re.compile(rf"{_LABEL}(\.{_LABEL})*")
@@ -40,3 +40,9 @@ def name_set(argument: str, names: Iterable[str]) -> frozenset[str]:
 def _suggest(name: str) -> str:
     """Return a similar name that satisfies both rules."""
     return re.sub("[^a-z0-9]+", "-", name.lower())[:63].strip("-") or "my-operator"
+
+
+def function_name(function: Callable[..., object]) -> str:
+    """Return the name of a function, of the one inside a `partial`, or of the class of a callable object."""
+    function = getattr(function, "func", function)
+    return getattr(function, "__name__", type(function).__name__)

@@ -69,6 +69,7 @@ class Triggers:
         changed: Callable[[T], object] | None,
         *,
         reads_withheld: bool = False,
+        on_removed: Callable[[Removed[Any]], None] | None = None,
     ) -> None:
         """Add a handler that causes a run for the `keys` of each object that changes.
 
@@ -93,13 +94,11 @@ class Triggers:
             if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
                 return
             states = _states(change, withheld=reads_withheld)
-            if informer is self.informer and isinstance(change, Removed) and self.is_started():
-                self.unselected.on_removed(change)
-                if self.on_deleted:
-                    self._deleted.setdefault(states[-1].key, []).append(states[-1])
+            if on_removed is not None and isinstance(change, Removed):
+                on_removed(change)
             for obj in states:
                 try:
-                    for key in keys(obj):
+                    for key in _no_string(keys(obj)):
                         self._changed(key, change, states[-1])
                 except Exception as error:  # noqa: BLE001 - the author's function; the others go on
                     # Caches sync in any order, and the function may read another one. `run` begins with every object.
@@ -110,6 +109,13 @@ class Triggers:
 
         self.listens_to.append(informer)
         self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
+
+    def on_removed(self, change: Removed[Any]) -> None:
+        """Note that one of the controller's own objects has left the cache."""
+        if self.is_started():
+            self.unselected.on_removed(change)
+            if self.on_deleted:
+                self._deleted.setdefault(change.object.key, []).append(change.object)
 
     def owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
         """Return the owners among this controller's objects, whatever version or kind the references name."""
@@ -174,6 +180,13 @@ def needs_model(informer: SharedInformer[Any]) -> TypeError:
         f"the informer of {informer.name} has a `decode`, which keeps too little of an object for a controller."
         " To get instances of a class, write factory.informer(…, model=YourClass)"
     )
+
+
+def _no_string(keys: Iterable[str]) -> Iterable[str]:
+    """Refuse a key in place of a list: each of its letters would be taken for a name. A name of one letter is right so."""
+    if isinstance(keys, str) and len(keys) > 1:
+        raise TypeError("it returned a string; return a list of keys, such as [key]")
+    return keys
 
 
 def _states(change: Change[Any], *, withheld: bool) -> list[Any]:

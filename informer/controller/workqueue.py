@@ -36,6 +36,7 @@ import msgspec
 from attrs import field, frozen
 
 from eviction.requeue import Requeue
+from informer.controller.failures import retry_delay
 from informer.core._aio import TimeSlice
 
 K = TypeVar("K", bound=Hashable)
@@ -209,8 +210,8 @@ class WorkQueue(Generic[K]):
 
         Args:
             item: As `get` returned it.
-            result: An exception is a failure, after which the key comes again with a growing delay. Anything else ends the row
-                of failures: None and `Requeue.DONE` ask for nothing, `Requeue.NOW` and `Requeue.after` for another run, though
+            result: An exception is a failure, after which the key comes again with a growing delay, or that of a
+                `RetryError`. Anything else ends the row of failures: None and `Requeue.DONE` ask for nothing, `Requeue.NOW` and `Requeue.after` for another run, though
                 not before `Backoff.initial`.
 
         Raises:
@@ -219,10 +220,12 @@ class WorkQueue(Generic[K]):
         """
         entry, now = self._held(item), self._now()
         if isinstance(result, BaseException):
+            # If a change came before the retry, it does not count that it fails as well, or busy keys would wait ever longer.
             if entry.retry_at is None:
                 entry.failures += 1
                 entry.retry_at = now + self._backoff.delay(entry.failures)
-            # Else a change came before the retry. That it fails as well does not count, or busy keys would wait ever longer.
+            if (delay := retry_delay(result)) is not None:
+                entry.retry_at = now + max(delay, self._backoff.initial)
             entry.request(entry.retry_at, item.priority)
         elif result is None or isinstance(result, Requeue):
             entry.failures, entry.retry_at = 0, None

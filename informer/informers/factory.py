@@ -369,10 +369,9 @@ class InformerFactory:
         await waiting.for_sync_of_all([scope for one in self.informers for scope in one.scopes.values()], timeout)
 
     @property
-    def api_client(self) -> CallsApi:
-        """The client that the informers share."""
-        api: CallsApi = self._api
-        return api
+    def api_client(self) -> Any:
+        """The `ApiClient` that the informers share. Its type is `Any`, so that it fits the API classes of either package."""
+        return self._api
 
     @property
     def on_unauthorized(self) -> Callable[[], Awaitable[None]] | None:

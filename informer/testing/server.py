@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from attrs import frozen
 
+from informer.controller.manager import LAST_ENTERED
 from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, rbac
 from informer.testing.apiserver.encoding import encode
@@ -90,6 +92,7 @@ class FakeApiServer(FakeCluster):
         git_version: str = "v1.34.0",
     ) -> None:
         super().__init__(resources, now=now, seed=seed)
+        self._made_at = time.monotonic()
         self.faults = Faults()
         self.watch_rules = WatchRules(bookmark_period=bookmark_period)
         self._site = Site(self._answer, now, host, port)
@@ -222,13 +225,15 @@ class FakeApiServer(FakeCluster):
         """The ClusterRole, as YAML, that allows every request so far and nothing else; with a namespace, the Role there.
 
         What a test does with the methods of this class does not count. Take the role at the end of a test that makes the
-        program do everything it can do. It includes the rights that OpenShift requires for owner references.
+        program do everything it can do. It includes the rights that OpenShift requires for owner references, and those for
+        the Events of a `Manager` that has run in this process.
 
         Raises:
             ValueError: a Role in one namespace cannot allow what was asked for.
         """
         plurals = {(one.resource.group, one.kind): one.resource.plural for one in self._served.values()}
-        return rbac.role(name, self.requests, namespace, plurals)
+        for_manager = bool(self.requests) and LAST_ENTERED.get(self.url, 0.0) >= self._made_at
+        return rbac.role(name, self.requests, namespace, plurals, for_manager=for_manager)
 
     def add_subresource(self, resource: Resource, name: str, handler: SubresourceHandler) -> None:
         """Serve POSTs to a subresource, such as `eviction` of pods.

@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 import logging
+import pickle
 from contextlib import ExitStack
 from typing import Any
 
@@ -16,7 +17,8 @@ from eviction import Requeue
 from informer import InformerOptions, KubeObject, QuarantinedObject, checks
 from informer.controller import Backoff, Condition, Context, Manager, RetryError, TerminalError
 from informer.testing import End, FakeApiServer, faults, match
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, operating, website, writes
+from tests.controller.managing import Calls, managing
+from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, operating, website, writes
 
 
 class Runs(list[str]):
@@ -565,11 +567,68 @@ async def test_functions_of_the_author(server: FakeApiServer, caplog: pytest.Log
 
 
 async def test_plain_functions(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When `reconcile` is no coroutine function, the log should say what to write."""
+    """When `reconcile` is no coroutine function, it should not be retried, and the log should say what to write."""
     server.create(WEBSITES, website())
-    async with operating(server, lambda _obj, _context: None):
-        await asyncio.sleep(0.1)
+    calls: list[str] = []
+    async with operating(server, lambda obj, _context: calls.append(obj.key)):
+        await asyncio.sleep(600)
+    assert calls == ["shop/a"]
     assert "must be a coroutine function: write `async def`" in caplog.text
+
+
+async def test_a_plain_function_that_returns_a_coroutine(server: FakeApiServer) -> None:
+    """When `reconcile` only passes the call on, it should work as a coroutine function does."""
+    server.create(WEBSITES, website())
+    async with operating(server, lambda _obj, context: context.patch_status({"seen": True})):
+        await asyncio.sleep(1)
+    assert server.get(WEBSITES, "a", namespace="shop")["status"] == {"seen": True}
+
+
+async def test_one_string_for_keys(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When the function of `watches` returns the name of a node and no list, the log should say so."""
+    server.add_resource(NODES)
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c"}})
+    async with managing(server.api_client()) as manager:
+        nodes = manager.controller(manager.factory.informer(NODES), Calls())
+        nodes.watches(manager.factory.informer(CONFIG_MAPS), lambda _obj: "node-1")
+        await asyncio.sleep(1)
+    assert "it returned a string; return a list of keys" in caplog.text
+
+
+async def test_on_deleted_of_a_kind_that_owns_itself(server: FakeApiServer) -> None:
+    """When a controller owns and watches its own kind, `on_deleted` should hear of a deletion once."""
+    server.create(WEBSITES, website())
+    gone: list[str] = []
+
+    def setup(_manager: Manager, controller: Any) -> None:
+        controller.owns(controller.informer).watches(controller.informer, lambda _obj: [])
+        controller.on_deleted(lambda obj: gone.append(obj.key))
+
+    async with operating(server, Calls(), setup):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+    assert gone == ["shop/a"]
+
+
+async def test_a_retry_with_a_delay(server: FakeApiServer) -> None:
+    """When a run raises RetryError with a delay, it should come again after just that, count as failed, and yield to a change."""
+    server.create(WEBSITES, website())
+    runs: list[tuple[int, int]] = []
+    clock = asyncio.get_running_loop().time
+    start = clock()
+
+    async def reconcile(_obj: KubeObject, context: Context) -> None:
+        runs.append((round(clock() - start), context.failures))
+        raise pickle.loads(pickle.dumps(RetryError("not yet", delay=60)))
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(130)
+        server.patch(WEBSITES, "a", {"spec": {"domain": "b"}}, namespace="shop")
+        await asyncio.sleep(70)
+    assert runs == [(0, 0), (60, 1), (120, 2), (130, 3), (190, 3)]
+    with pytest.raises(ValueError, match="delay"):
+        RetryError(delay=float("nan"))
 
 
 async def test_deleted_after_the_last_run(server: FakeApiServer) -> None:

@@ -7,6 +7,7 @@ import yaml
 
 from informer.core.resource import Resource
 from informer.testing import FakeApiServer
+from tests.controller.managing import managing
 
 from .conftest import WIDGETS, Http, widget
 
@@ -67,3 +68,13 @@ async def test_one_namespace(server: FakeApiServer, http: Http):
     await http("GET", "/api/v1/pods")
     with pytest.raises(ValueError, match="GET /api/v1/pods, which is about the whole cluster"):
         server.role("x", namespace="team-a")
+
+
+async def test_the_events_of_a_manager(server: FakeApiServer):
+    """When a manager has run and met no unreadable object, the role should still allow the Event that it would write."""
+    async with managing(server.api_client()) as manager:
+        await manager.factory.informer(WIDGETS, namespace="team-a").wait_for_sync()
+    for role in (server.role("x"), server.role("x", namespace="team-a")):
+        assert {"apiGroups": [""], "resources": ["events"], "verbs": ["create", "patch"]} in yaml.safe_load(role)[
+            "rules"
+        ]

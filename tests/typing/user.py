@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import assert_never, assert_type
 
 from attrs import frozen
+from kubernetes_asyncio.client import CoreV1Api
 
 from eviction import (
     Deadline,
@@ -54,6 +55,7 @@ from informer import (
     Withheld,
     checks,
 )
+from informer.controller import Manager
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 DURATIONS = [checks.duration("spec.nodeDrainTimeout"), checks.duration("spec.nodeVolumeDetachTimeout")]
@@ -214,3 +216,9 @@ async def pods_in_any_form(
     assert_type(pods_to_evict([cached, listed]), list[PodRef])
     await evict(api, cached)
     await evict_node(api, "node-1", [cached, listed], throttle=throttle)
+
+
+async def reads_a_secret(manager: Manager) -> None:
+    await CoreV1Api(manager.api).read_namespaced_secret("password", "shop")
+    await CoreV1Api(manager.factory.api_client).read_namespaced_pod_log("web", "shop")
+    manager.task(lambda: reads_a_secret(manager))

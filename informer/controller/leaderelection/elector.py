@@ -31,6 +31,7 @@ from typing import Protocol
 
 from informer.client.http import api_client
 from informer.client.lister_watcher import CallsApi
+from informer.controller.leaderelection.blocking import BlockedLoop
 from informer.controller.leaderelection.lease import Lease
 from informer.controller.names import require_lease_name
 from informer.core.errors import ApiError, InformerError
@@ -296,6 +297,8 @@ class _Leadership:
         self._clock = asyncio.get_running_loop().time
         self._valid_until = -math.inf
         self._watchdog = Watchdog(self._end_process)
+        self._blocked = BlockedLoop(renew_deadline / 10)
+        self._at_deadline = Watchdog(self._find_culprit)
         self.timeout = asyncio.timeout(None)
         self.last_error = ""
         self.keeps_lease = False
@@ -310,6 +313,8 @@ class _Leadership:
     def reason(self) -> str:
         """The reason why this process leads no longer."""
         error = f" ({self.last_error})" if self.last_error else ""
+        if blocked := self._blocked.describe():
+            error += f", and {blocked}. Call what blocks with asyncio.to_thread"
         return f"{self._lease} was lost: " + (self._taken or f"not renewed for {self._renew_deadline:g} s{error}")
 
     @property
@@ -330,6 +335,7 @@ class _Leadership:
         """Go on: the API server has the renewal that was sent at this time."""
         if not self.lost:
             self.last_error = ""
+            self._blocked.forget()
             self._end_at(sent_at + self._renew_deadline)
 
     def lose(self, taken: str) -> None:
@@ -341,6 +347,7 @@ class _Leadership:
     def _end_at(self, time: float) -> None:
         self._valid_until = time
         self.timeout.reschedule(time)
+        self._at_deadline.set(time - self._clock())
         self._watchdog.set(time + self._grace - self._clock())
 
     def end(self) -> None:
@@ -349,9 +356,15 @@ class _Leadership:
         if not self.lost:
             self._taken = "it was given back"
         self._watchdog.cancel()
+        self._at_deadline.cancel()
+        self._blocked.stop()
+
+    def _find_culprit(self) -> None:
+        if -self.seconds_left < self._grace / 2:  # else this thread was held up as well, and what runs now is by chance
+            self._blocked.find_culprit()
 
     def _end_process(self) -> None:
-        reason = f"{self.reason}, and what ran under it did not end in {self._grace:g} s: this process ends"
+        reason = f"{self.reason}. What ran under the lease did not end in {self._grace:g} s: this process ends"
         # Not in this thread: it would wait for ever if the code that blocks the event loop holds the lock of a log handler.
         announcement = threading.Thread(target=_log.critical, args=(reason,), daemon=True)
         announcement.start()

@@ -14,10 +14,16 @@ _FOLLOWS_CREATE: Final = {("coordination.k8s.io", "leases"): "update", ("", "eve
 
 
 def role(
-    name: str, requests: Sequence[RecordedRequest], namespace: str | None, plurals: Mapping[tuple[str, str], str]
+    name: str,
+    requests: Sequence[RecordedRequest],
+    namespace: str | None,
+    plurals: Mapping[tuple[str, str], str],
+    *,
+    for_manager: bool,
 ) -> str:
     """A ClusterRole, or the Role of one namespace, as YAML. `plurals` has the resources by group and kind."""
-    verbs: dict[tuple[str, str], set[str]] = {}
+    # A manager puts an Event on each unreadable object, which few tests have.
+    verbs: dict[tuple[str, str], set[str]] = {("", "events"): {"create", "patch"}} if for_manager else {}
     for request in requests:
         if not request.verb:
             continue  # discovery and health: every authenticated user may

@@ -1,0 +1,40 @@
+"""The HTTP server of a manager: `/livez`, `/readyz` and `/metrics`."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
+
+
+@asynccontextmanager
+async def serving(
+    port: int, probes: Mapping[str, Callable[[], tuple[int, str]]], registry: CollectorRegistry
+) -> AsyncIterator[None]:
+    """Serve the metrics, and under each path the status and text of its probe.
+
+    Raises:
+        OSError: The port is taken.
+    """
+    from aiohttp import web  # noqa: PLC0415 - importing a controller need not cost it
+    from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415
+
+    async def answer(request: web.Request) -> web.Response:
+        if request.path == "/metrics":
+            return web.Response(body=generate_latest(registry), headers={"Content-Type": CONTENT_TYPE_LATEST})
+        status, text = probes[request.path]()
+        return web.Response(status=status, text=text)
+
+    application = web.Application()
+    for path in (*probes, "/metrics"):
+        application.router.add_get(path, answer)
+    runner = web.AppRunner(application, access_log=None, handle_signals=False)
+    try:
+        await runner.setup()
+        await web.TCPSite(runner, port=port).start()
+        yield
+    finally:
+        await runner.cleanup()

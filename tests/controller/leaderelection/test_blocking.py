@@ -1,0 +1,50 @@
+"""A lease that is lost to a blocked event loop, and one that is lost to an outage."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+
+from informer import KubeObject
+from informer.controller import Context, LeaderElector, NotLeaderError
+from informer.testing import FakeApiServer
+from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, operating, website
+
+
+@pytest.mark.real_time
+async def test_the_run_that_blocks_is_named() -> None:
+    """When a driver blocks the loop until the process has to end, the reason should name the run, its function and the cure."""
+    reasons: list[str] = []
+    ended = threading.Event()
+
+    async def query(_obj: KubeObject, _context: Context) -> None:
+        ended.wait(30)
+
+    def on_fatal(reason: str) -> None:
+        reasons.append(reason)
+        ended.set()
+
+    async with FakeApiServer([WEBSITES, CONFIG_MAPS, EVENTS, LEASES]) as server, server.api_client() as api:
+        server.create(WEBSITES, website())
+        elector = LeaderElector(api, "test", lease_duration=4, renew_deadline=2, retry_period=0.2, on_fatal=on_fatal)
+        with pytest.raises(NotLeaderError, match="the event loop was blocked"):
+            async with operating(server, query, manager={"leader_election": elector}):
+                await asyncio.to_thread(ended.wait, 30)
+                await asyncio.sleep(0.1)
+    [reason] = reasons
+    assert "s by the task 'reconcile shop/a', in query (test_blocking.py:" in reason
+    assert "asyncio.to_thread" in reason
+
+
+async def test_an_outage_is_no_blocked_loop() -> None:
+    """When the loop was blocked once without harm, and later the server goes away, the error should not blame the loop."""
+    async with FakeApiServer([LEASES]) as server, server.api_client() as api:
+        with pytest.raises(NotLeaderError) as raised:
+            async with LeaderElector(api, "test").lead():
+                asyncio.get_running_loop()._jump(6)  # type: ignore[attr-defined]
+                await asyncio.sleep(5)
+                await server.stop()
+                await asyncio.sleep(60)
+    assert "blocked" not in str(raised.value)

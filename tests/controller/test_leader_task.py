@@ -1,0 +1,131 @@
+"""`manager.task`, `manager.api` and `manager.leads`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from importlib.metadata import version
+from typing import Any
+
+import pytest
+from kubernetes_asyncio.client import CoreV1Api
+
+import informer
+from informer.controller import Manager, NotLeaderError, RetryError
+from informer.testing import FakeApiServer, faults, match
+from tests.controller.managing import managing
+from tests.controller.operating import CONFIG_MAPS, LEASES, WEBSITES, website
+
+
+def holder(server: FakeApiServer) -> str:
+    return server.get(LEASES, "test")["spec"].get("holderIdentity", "")
+
+
+async def test_it_begins_with_full_caches_and_may_return(server: FakeApiServer) -> None:
+    """When a list is slow, a task should begin after it, and be done when it returns."""
+    server.create(WEBSITES, website())
+    server.faults.add(match("list"), faults.Delay(5))
+    counts: list[int] = []
+    async with managing(server.api_client()) as manager:
+        websites = manager.factory.informer(WEBSITES)
+
+        async def count() -> None:
+            counts.append(len(websites.lister.list()))
+
+        manager.task(count)
+        await asyncio.sleep(60)
+    assert counts == [1]
+
+
+async def test_failures(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a task fails, it should start again ever later, with one traceback; after a long good time, soon again."""
+    clock, starts = asyncio.get_running_loop().time, []
+    errors = [OSError("a"), asyncio.CancelledError(), OSError("c"), RetryError("d", delay=30), OSError("after an hour")]
+
+    async def follow() -> None:
+        starts.append(clock())
+        if len(errors) == 1:
+            await asyncio.sleep(3600)
+        if errors:
+            raise errors.pop(0)
+
+    async with managing(server.api_client()) as manager:
+        manager.task(follow)
+        await asyncio.sleep(4000)
+    gaps = [later - earlier for earlier, later in zip(starts, starts[1:], strict=False)]  # noqa: RUF007
+    assert gaps[:4] == pytest.approx([0.22, 0.44, 0.88, 30], rel=0.11)
+    assert gaps[4] == pytest.approx(3600.22, abs=0.03)
+    logged = [record for record in caplog.records if record.levelno == logging.ERROR]
+    assert [bool(record.exc_info) for record in logged] == [True, False, False, True]
+    assert logged[0].getMessage().startswith("task follow failed: OSError: a (failure 1 in a row")
+
+
+async def test_the_lease_outlasts_it(server: FakeApiServer) -> None:
+    """When the manager stops, a task should be cancelled and have cleaned up before the lease is released."""
+    holders: list[str] = []
+
+    async def follow() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(3)
+            holders.append(holder(server))
+            raise OSError("the connection was closed already")
+
+    async with managing(server.api_client(), elect=True) as manager:
+        manager.task(follow)
+        await asyncio.sleep(5)
+    assert [bool(one) for one in holders] == [True]
+    assert not holder(server)
+
+
+async def test_it_may_stop_the_manager(server: FakeApiServer) -> None:
+    """When a task calls `stop()`, the manager should end without waiting for its grace period."""
+    async with managing(server.api_client(), elect=True) as manager:
+        manager.task(manager.stop)
+        await asyncio.sleep(2)
+        assert not manager.leads
+        assert not holder(server)
+
+
+async def test_what_is_no_coroutine_function(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a task needs an argument it should be refused, and a plain function should be called once."""
+    calls: list[int] = []
+    async with managing(server.api_client()) as manager:
+        with pytest.raises(TypeError, match="0 positional"):
+            manager.task(lambda context: context)
+        manager.task(lambda: calls.append(1))
+        await asyncio.sleep(60)
+    assert calls == [1]
+    assert "write `async def`" in caplog.text
+
+
+async def test_leads_after_a_blocked_loop(server: FakeApiServer) -> None:
+    """When a task blocks the loop beyond the lease, `leads` should be false in its next line, and the error name the cause."""
+    loop: Any = asyncio.get_running_loop()
+    seen: list[bool] = []
+
+    async def block() -> None:
+        seen.append(manager.leads)
+        loop._jump(14)
+        seen.append(manager.leads)
+
+    async with server.api_client() as api, Manager("test", api=api, leader_election=True, port=None) as manager:
+        manager.task(block)
+        with pytest.raises(NotLeaderError, match="the event loop was blocked, or the process paused, for 1[34] s"):
+            await manager.run()
+    assert seen == [True, False]
+
+
+async def test_the_client(server: FakeApiServer) -> None:
+    """When a manager has a client, `api` should serve the API classes; before it has one, say what to do."""
+    with pytest.raises(RuntimeError, match="async with"):
+        _ = Manager("test", leader_election=False).api
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"a": "b"}})
+    async with managing(server.api_client()) as manager:
+        assert (await CoreV1Api(manager.api).read_namespaced_config_map("c", "default")).data == {"a": "b"}
+
+
+def test_the_version() -> None:
+    """When a program asks for the version, it should get that of the installed package."""
+    assert informer.__version__ == version("kube-informer")
