@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import shutil
 import ssl
 import subprocess
@@ -199,3 +200,26 @@ async def tls_front(backend: str, context: ssl.SSLContext) -> AsyncIterator[TlsF
         yield front
     finally:
         await front.stop()
+
+
+@asynccontextmanager
+async def proxy_to(port: int, heads: list[bytes], tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
+    """A proxy whose tunnels all lead to one port, for the user `me` with the password `p@ss`."""
+
+    async def pass_on_and_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await _pass_on(reader, writer)
+        writer.close()
+
+    async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        heads.append(await reader.readuntil(b"\r\n\r\n"))
+        if base64.b64encode(b"me:p@ss") in heads[-1]:
+            inner_reader, inner_writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            await asyncio.gather(pass_on_and_close(reader, inner_writer), pass_on_and_close(inner_reader, writer))
+        else:
+            writer.write(b"HTTP/1.1 407 No\r\nContent-Length: 0\r\n\r\n")
+        writer.close()
+
+    async with await asyncio.start_server(tunnel, "127.0.0.1", 0, ssl=tls) as proxy:
+        yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        await asyncio.sleep(1)

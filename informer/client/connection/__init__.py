@@ -1,7 +1,7 @@
 """`informer.connect`: the one place that decides how a cluster is reached.
 
 `kubeconfig` turns files into a context. Its cluster gives the `route` and `tls`; its user gives the `identity`, perhaps from an
-`exec_plugin`. `login` keeps these fresh, and `client` adds them to each request.
+`exec_plugin` or from `oidc`. `login` keeps these fresh, and `client` adds them to each request.
 """
 
 from __future__ import annotations

@@ -13,9 +13,9 @@ from urllib.parse import urlencode
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
 
-from informer.client.connection.identity import basic
 from informer.client.connection.kubeconfig import Context
 from informer.client.connection.login import Login
+from informer.client.connection.tokens import basic
 from informer.client.http import redirects
 from informer.client.http.body import READ_AHEAD
 from informer.client.http.tracebacks import without_credentials
@@ -112,7 +112,7 @@ class Session:
         return Session(self._login, 0 if unlimited else self._max_connections)
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
-        """Send a request; after a 401 once more, if there are other credentials by then."""
+        """Send a request. After an untrusted certificate or a 401 once more, if there is another authority or login by then."""
         login = self._login
         if self._session.closed:
             raise RuntimeError("the client is closed; use it inside of `async with informer.connect()`")
@@ -124,8 +124,15 @@ class Session:
         seconds = getattr(timeout, "total", timeout)
         async with asyncio.timeout(seconds) if seconds else nullcontext():
             attempts = await login.renew_if_due()
-            sent = login.credentials
-            response = await self._send(method, url, headers, options)
+            sent, trusted = login.credentials, login.tls
+            try:
+                response = await self._send(method, url, headers, options)
+            except aiohttp.ClientConnectorCertificateError:  # nothing was sent
+                await login.read_files()
+                if login.tls is trusted:
+                    raise
+                sent = login.credentials
+                response = await self._send(method, url, headers, options)
             if response.status != 401 or _has(headers, "authorization"):
                 return response
             try:

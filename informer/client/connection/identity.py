@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import base64
-import json
 import math
-import time
 from typing import Any
 from urllib.parse import quote
 
 from attrs import field, frozen
 
-from informer.client.connection import exec_plugin
+from informer.client.connection import exec_plugin, oidc
 from informer.client.connection.errors import ConfigError
 from informer.client.connection.kubeconfig import Cluster, User
 from informer.client.connection.route import find_server
 from informer.client.connection.tls import Pem, read_pem
+from informer.client.connection.tokens import basic, bearer
 
 
 @frozen
@@ -25,19 +23,22 @@ class Credentials:
 
     Attributes:
         authorization: The value of that header; may be empty.
-        expires: For an exec plugin's answer, in seconds since 1970; it may be infinite. None for all other credentials.
+        expires: In seconds since 1970.
+        from_plugin: They are an exec plugin's answer, which counts until it expires or is refused.
     """
 
     authorization: str = field(default="", repr=False)
     certificate: Pem | None = None
     key: Pem | None = None
-    expires: float | None = field(default=None, eq=False)
+    expires: float = field(default=math.inf, eq=False)
+    from_plugin: bool = False
 
 
-async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
+async def fetch_credentials(user: User, cluster: Cluster, *, ahead: float = 0) -> Credentials:
     """Return a user's credentials. Of several kinds those count that kubectl sends: a plugin is asked only if there are no others.
 
-    `user` keeps the state from one call to the next, such as the refresh token of an `auth-provider`.
+    `user` keeps the state from one call to the next, such as the refresh token of an `auth-provider`. An OIDC token is renewed
+    `ahead` seconds before it has to be.
 
     Raises:
         ConfigError: A file or a plugin fails.
@@ -47,20 +48,23 @@ async def fetch_credentials(user: User, cluster: Cluster) -> Credentials:
     if server.scheme == "https":
         certificate = read_pem(user, "client-certificate", user.client_certificate, user.client_certificate_data)
         key = read_pem(user, "client-key", user.client_key, user.client_key_data) if certificate else None
-    authorization = ""
+    authorization, expires = "", math.inf
     if server.user:
         authorization = basic(server.user, server.password)
     elif user.token or user.token_file:
         authorization = _read_token(user)
     elif user.username:
         authorization = basic(user.username, user.password)
-    elif user.auth_provider and user.auth_provider.get("name") in ("oidc", "gcp"):
-        authorization = await _ask_provider(user, user.auth_provider)
+    elif user.auth_provider and user.auth_provider.get("name") == "oidc":
+        token, expires = await oidc.fetch_token(user, ahead)
+        authorization = bearer(user, "id-token", token)
+    elif user.auth_provider and user.auth_provider.get("name") == "gcp":
+        authorization = await _ask_gcloud(user, user.auth_provider)
     elif user.exec and not certificate:
         return _from_plugin(user, await exec_plugin.ask(user.exec, user, cluster))
     elif user.auth_provider and not certificate:
         raise user.error("auth-provider is neither oidc nor gcp; replace it with the provider's exec plugin")
-    return Credentials(authorization, certificate, key)
+    return Credentials(authorization, certificate, key, expires)
 
 
 def impersonation_headers(user: User) -> list[tuple[str, str]]:
@@ -79,67 +83,35 @@ def impersonation_headers(user: User) -> list[tuple[str, str]]:
     return [(f"Impersonate-{header}", value) for _, header, value in found]
 
 
-def basic(name: str, password: str | None) -> str:
-    """Return the value of a header for basic authentication."""
-    return "Basic " + base64.b64encode(f"{name}:{password or ''}".encode(errors="replace")).decode()
-
-
-def claim(token: str, name: str) -> object:
-    """Return a claim of a JWT, unverified; None for any other token."""
-    try:
-        return json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "==")).get(name)
-    except (LookupError, ValueError, AttributeError):
-        return None
-
-
-def id_token(user: User) -> str:
-    """Return the token that an OIDC `auth-provider` has stored, if any."""
-    config = (user.auth_provider or {}).get("config")
-    return str(config.get("id-token", "")) if isinstance(config, dict) else ""
-
-
 def _from_plugin(user: User, status: exec_plugin.Status) -> Credentials:
     certificate = key = None
     if status.client_certificate_data and status.client_key_data:
         certificate = Pem(user, "the exec plugin's clientCertificateData", status.client_certificate_data.encode())
         key = Pem(user, "clientKeyData", status.client_key_data.encode())
-    authorization = _bearer(user, "the exec plugin's token", status.token) if status.token else ""
+    authorization = bearer(user, "the exec plugin's token", status.token) if status.token else ""
     until = status.expiration_timestamp
     expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
-    return Credentials(authorization, certificate, key, expires)
+    return Credentials(authorization, certificate, key, expires, from_plugin=True)
 
 
 def _read_token(user: User) -> str:
     if user.token_file:
         try:
             text = user.read("tokenFile", user.token_file).decode("utf-8-sig", errors="replace")
-            authorization = _bearer(user, f"tokenFile {user.resolve(user.token_file)}", text)
+            authorization = bearer(user, f"tokenFile {user.resolve(user.token_file)}", text)
         except ConfigError:
             if not user.token:
                 raise
         else:
             user.token = None  # it stands in only until the file has been read once
             return authorization
-    return _bearer(user, "token", user.token or "")
+    return bearer(user, "token", user.token or "")
 
 
-def _bearer(user: User, source: str, token: str) -> str:
-    token = token.strip()
-    if not token or not token.isprintable():
-        problem = "holds a line break or a control character" if token else "is empty"
-        raise user.error(f"{source} {problem}; it must be one token on one line")
-    return f"Bearer {token}"
-
-
-async def _ask_provider(user: User, provider: dict[str, Any]) -> str:
-    """Leave an `auth-provider` to kubernetes-asyncio, which keeps the tokens that it renews in `provider`."""
+async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
+    """Leave the `gcp` provider to kubernetes-asyncio, which runs `cmd-path`, sends nothing, and keeps the token in `provider`."""
     from kubernetes_asyncio import client, config  # noqa: PLC0415 - 0.3 s; the official client has no need of it
 
-    # The loader cannot read a token with a - or a _ in its base64, which names outside of ASCII often cause.
-    if isinstance(expires := claim(id_token(user), "exp"), int | float):
-        if expires > time.time() + 120:  # this is called each minute
-            return _bearer(user, "id-token", id_token(user))
-        del provider["config"]["id-token"]
     settings = client.Configuration()
     content = {
         "clusters": [{"name": "-", "cluster": {"server": "unused"}}],
@@ -153,4 +125,4 @@ async def _ask_provider(user: User, provider: dict[str, Any]) -> str:
     except Exception as error:  # noqa: BLE001 - the loader raises anything, and its texts may quote a secret
         also = [kind for kind in (OSError, ValueError) if isinstance(error, kind)]
         raise user.error(f"auth-provider gave no token ({type(error).__name__}); log in again", *also) from None
-    return _bearer(user, "the token of auth-provider", token)
+    return bearer(user, "the token of auth-provider", token)

@@ -28,7 +28,7 @@ from informer.codec import kube_yaml
 _log = logging.getLogger("informer.api")
 
 _NAME_KEYS = ("name", "cluster", "user", "namespace", "current-context")
-_TEXT_KEYS = (*_NAME_KEYS, "token", "username", "password", "args", "value")
+TEXT_KEYS = (*_NAME_KEYS, "token", "username", "password", "args", "value", "client-id", "client-secret")
 """These are text even without quotes: `namespace: 2024`, or an AWS account that begins with a zero."""
 _MAX_FILE_BYTES = 16 << 20
 # A pipe can be read only once. A second connection would find it empty and, in a pod, go to another cluster.
@@ -52,6 +52,11 @@ class Entry(Fields):
 
     title: str = ""
     file: str = ""
+
+    @property
+    def name(self) -> str:
+        """Its name in the file."""
+        return self.title.partition(" ")[2]
 
     def error(self, problem: str, *also: type[Exception]) -> ConfigError:
         """Make an error that says where to look."""
@@ -162,6 +167,9 @@ class Context:
 class Kubeconfig:
     """Several files as one. The first file that defines a name counts; missing files are skipped.
 
+    Attributes:
+        ignored: Why a file is skipped although it exists.
+
     Raises:
         ConfigError: A file cannot be read; or it is not a kubeconfig, and no other has a current context.
     """
@@ -170,12 +178,15 @@ class Kubeconfig:
         loaded = {str(Path(path).absolute()): _load(path) for path in paths}
         self.files = {path: file for path, file in loaded.items() if isinstance(file, _File)}
         self.current = next((file.current_context for file in self.files.values() if file.current_context), None)
-        for path, reason in loaded.items():
-            if isinstance(reason, str):
-                error = config_error(f"{path} is not a kubeconfig: {reason}; fix or replace it")
-                if not self.current:  # this file may be meant to have it, and a pod would go to its own cluster
-                    raise error
-                _log.warning("%s", error)
+        self.ignored = [
+            config_error(f"{path} is not a kubeconfig: {reason}; fix or replace it")
+            for path, reason in loaded.items()
+            if isinstance(reason, str)
+        ]
+        if (
+            self.ignored and not self.current
+        ):  # that file may be meant to have it, and a pod would go to its own cluster
+            raise self.ignored[0]
 
     def names(self, kind: _Kind) -> list[str]:
         """Return the names of all clusters, users or contexts."""
@@ -191,10 +202,14 @@ class Kubeconfig:
         if cluster is None:
             problem = f"there is no cluster {entry.cluster}" if entry.cluster else "cluster is not set"
             raise entry.error(f"{problem}; {self._choices('cluster')}")
-        user = self._find("user", entry.user, User)
+        user = self.user(entry.user)
         missing_user = entry.user if user is None else None
         user = user or User(entry.title, entry.file)
         return Context(name, entry.namespace, cluster, user, tuple(self.files), missing_user)
+
+    def user(self, name: str) -> User | None:
+        """Return a user, if there is one of that name."""
+        return self._find("user", name, User)
 
     def _find(self, kind: _Kind, name: str, form: type[_E]) -> _E | None:
         for path, file in self.files.items():
@@ -216,6 +231,8 @@ def find_context(path: str | None, name: str | None) -> Context:
     """Return the context that kubectl would use with `--kubeconfig path --context name`."""
     paths = default_paths() if path is None else [os.path.expanduser(path)]  # noqa: PTH111 - Path's raises without a home
     kubeconfig = Kubeconfig(paths)
+    for error in kubeconfig.ignored:
+        _log.warning("%s", error)
     name = name or kubeconfig.current
     if not name and path is None and os.environ.get("KUBERNETES_SERVICE_HOST"):
         return _service_account()
@@ -223,6 +240,15 @@ def find_context(path: str | None, name: str | None) -> Context:
         fix = "set KUBECONFIG to the path of one" if path is None else "check the path"
         raise config_error(f"there is no kubeconfig at {os.pathsep.join(map(_show, paths)) or 'an empty path'}; {fix}")
     return kubeconfig.context(name)
+
+
+def digest(paths: Sequence[str]) -> int:
+    """Return a number that changes with the content of files. It never waits for a pipe, and costs far less than to parse them."""
+    contents = []
+    for path in filter(os.path.isfile, paths):
+        with suppress(OSError, ValueError):
+            contents.append(_read(path))
+    return hash(tuple(contents))
 
 
 def default_paths() -> list[str]:
@@ -263,7 +289,7 @@ def _load(path: str) -> _File | str | None:
     except (OSError, ValueError) as error:
         raise config_error(_cannot_read("the kubeconfig", _show(path), error), _kind(error)) from None
     try:
-        content = _normalize(kube_yaml.load(text, _TEXT_KEYS) or {})
+        content = _normalize(kube_yaml.load(text, TEXT_KEYS) or {})
     except (ValueError, RecursionError) as error:
         raise config_error(f"{path} is not YAML: {error}; fix or replace it", ValueError) from None
     if not isinstance(content, dict):
@@ -278,7 +304,7 @@ def _normalize(value: Any, key: str = "") -> Any:
         return [_normalize(item, key) for item in value]
     if isinstance(value, dict) and key not in ("extensions", "auth-provider", "as-user-extra"):
         return {name: _normalize(item, name) for name, item in value.items() if item not in (None, "", [], {})}
-    return str(value) if key in _TEXT_KEYS and type(value) is int else value
+    return str(value) if key in TEXT_KEYS and type(value) is int else value
 
 
 def _convert(content: Any, form: type[_F], where: str) -> _F:

@@ -13,17 +13,18 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from informer.client.connection import route
+from informer.client.connection import oidc, route
 from informer.client.connection.errors import ConfigError
-from informer.client.connection.identity import Credentials, claim, fetch_credentials, id_token, impersonation_headers
-from informer.client.connection.kubeconfig import Context, Kubeconfig, User
+from informer.client.connection.identity import Credentials, fetch_credentials, impersonation_headers
+from informer.client.connection.kubeconfig import Cluster, Context, Kubeconfig, User, digest
 from informer.client.connection.tls import Pem, Tls, read_authority
+from informer.client.connection.tokens import claims
 from informer.core.tasks import create_task
 
 _log = logging.getLogger("informer.api")
 
 _FILE_SECONDS = 60.0
-"""Token and certificate files are read again after this time."""
+"""Token and certificate files, and the authority in the kubeconfig, are read again after this time."""
 _WAIT_SECONDS = 1.0
 """How long a request waits for a renewal while the old credentials are still valid."""
 
@@ -51,6 +52,8 @@ class Login:
         self._configuration = configuration
         self._user_in_file = context.user
         self._user = copy.deepcopy(context.user)  # `fetch_credentials` writes into it
+        self._cluster = context.cluster  # with the newest authority
+        self._digest = digest(context.files)
         self._read_files_at = -math.inf
         self._renewal: asyncio.Task[None] | None = None
 
@@ -60,7 +63,7 @@ class Login:
         Raises:
             ConfigError: There are none.
         """
-        await self._fetch(needed=False)
+        await self._fetch(needed=False, ahead=0)
         cluster, own = self._context.cluster, self._configuration
         plain = self.server.with_user(None).with_query(None).with_fragment(None)
         own.host = str(cluster.server if plain == self.server else plain).strip().rstrip("/")
@@ -77,7 +80,7 @@ class Login:
     async def renew_if_due(self) -> int:
         """Renew credentials that have expired, and read the files again if it is time. Returns the argument for `renew_refused`."""
         before = self._attempts
-        if self._has_expired():
+        if time.time() >= self.credentials.expires:
             await self._renew(needed=True)
         elif (not self._renewal or self._renewal.done()) and asyncio.get_running_loop().time() >= self._read_files_at:
             await self._renew(needed=False)
@@ -87,6 +90,10 @@ class Login:
         """Renew the credentials after a 401, unless that was tried since the request began."""
         while self._attempts == attempts and not self._closed:
             await self._renew(needed=True)
+
+    async def read_files(self) -> None:
+        """Read the files again now: the server's certificate may be of a new authority."""
+        await self._renew(needed=False)
 
     async def close(self) -> None:
         """End a renewal that is running, and delete the temporary files."""
@@ -104,11 +111,8 @@ class Login:
             yield cluster.error("insecure-skip-tls-verify overrides certificate-authority; remove one")
         if name := self._context.missing_user:
             yield user.error(f"there is no user {name}, so no credentials are sent; add the user")
-        if user.exec and self.credentials.expires is None:
+        if user.exec and not self.credentials.from_plugin:
             yield user.error("exec is not run, since the user has other credentials; remove those, or exec")
-
-    def _has_expired(self) -> bool:
-        return self.credentials.expires is not None and time.time() >= self.credentials.expires
 
     async def _renew(self, *, needed: bool) -> None:
         if self._closed:
@@ -119,7 +123,8 @@ class Login:
 
     async def _try_to_fetch(self, *, needed: bool) -> None:
         try:
-            await self._fetch(needed=needed)
+            # While the old token is valid, no request has to wait for a slow issuer: a leader would lose its lease.
+            await self._fetch(needed=needed, ahead=0 if needed else 2 * _FILE_SECONDS)
             self._failure = ""
         except ConfigError as error:
             if str(error) != self._failure:
@@ -128,18 +133,17 @@ class Login:
         finally:
             self._attempts += needed
 
-    async def _fetch(self, *, needed: bool) -> None:
+    async def _fetch(self, *, needed: bool, ahead: float) -> None:
         """Replace the credentials: all of them, or after an error none. A plugin is asked again only if that is `needed`."""
-        cluster, credentials = self._context.cluster, self.credentials
-        if needed and credentials.expires is None:
-            self._read_user_again()
-        if needed or credentials.expires is None:
-            credentials = await fetch_credentials(self._user, cluster)
+        credentials = self.credentials
+        self._read_kubeconfig_again(needed=needed)
+        if needed or not credentials.from_plugin:
+            credentials = await fetch_credentials(self._user, self._cluster, ahead=ahead)
         tls = self.tls
         if self.server.scheme == "https":
             pems = (self._read_authority(), credentials.certificate, credentials.key)
             if tls is None or tls.pems != pems:
-                tls = Tls(cluster, *pems)
+                tls = Tls(self._cluster, *pems)
         if (credentials, tls) != (self.credentials, self.tls):
             self.credentials, self.tls = credentials, tls
             self._publish(self._configuration)
@@ -148,19 +152,44 @@ class Login:
 
     def _read_authority(self) -> Pem | None:
         try:
-            return read_authority(self._context.cluster)
+            return read_authority(self._cluster)
         except ConfigError:
             if self.tls is None:
                 raise
             return self.tls.pems[0]  # a file that is gone must not keep a token from being renewed
 
-    def _read_user_again(self) -> None:
-        """Take the secrets that a new login has written into the kubeconfig, if they are for the same user and server."""
+    def _read_kubeconfig_again(self, *, needed: bool) -> None:
+        """Take a new authority for the same server, and the secrets of a new login if they are `needed` or come with it."""
+        before, self._digest = self._digest, digest(self._context.files)
+        needed &= not self.credentials.from_plugin
+        if before == self._digest and not needed:
+            return
         with suppress(ConfigError):  # the files that it names may still have new ones
             now = Kubeconfig(self._context.files).context(self._context.name)
-            same = now.cluster.server == self._context.cluster.server and _who(now.user) == _who(self._user_in_file)
-            if same and now.user != self._user_in_file:
-                self._user_in_file, self._user = now.user, copy.deepcopy(now.user)
+            if now.cluster.server == self._cluster.server and (self._take_authority(now.cluster) or needed):
+                self._take_secrets(now.user)
+
+    def _take_authority(self, cluster: Cluster) -> bool:
+        """Return whether it is a new one. One that cannot be used must not keep a token from being renewed."""
+        fields = {name: getattr(cluster, name) for name in ("certificate_authority", "certificate_authority_data")}
+        if not any(fields.values()) or replace(self._cluster, **fields) == self._cluster:
+            return False
+        cluster = replace(self._cluster, file=cluster.file, **fields)
+        try:
+            Tls(cluster, read_authority(cluster), None, None).close()
+        except ConfigError as error:
+            _log.warning("the old authority stays in use: %s", str(error))
+            return False
+        self._cluster = cluster
+        return True
+
+    def _take_secrets(self, user: User) -> None:
+        """Go on with the entry that the kubeconfig has now, if it is the same person's."""
+        old = self._user_in_file
+        subject = claims(old.token).get("sub") if old.token else oidc.subject(self._user)
+        new_subject = claims(user.token).get("sub") if user.token else oidc.subject(user)
+        if user != old and (_without_secrets(user), new_subject) == (_without_secrets(old), subject):
+            self._user_in_file, self._user = user, copy.deepcopy(user)
 
     def _publish(self, configuration: Any) -> None:
         """Write the credentials into a configuration, for other clients that are made of it, such as a `WsApiClient`."""
@@ -173,7 +202,7 @@ class Login:
             configuration.api_key["BearerToken"] = self.credentials.authorization
 
 
-def _who(user: User) -> tuple[User, object]:
+def _without_secrets(user: User) -> User:
     """Return the parts of a user that stay the same from one login to the next."""
     secrets = ("token", "password", "client_certificate_data", "client_key_data", "auth_provider")
-    return replace(user, **dict.fromkeys(secrets)), claim(user.token or id_token(user), "sub")
+    return replace(user, **dict.fromkeys(secrets))

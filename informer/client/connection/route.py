@@ -16,13 +16,13 @@ from yarl import URL
 from informer.client.connection.errors import config_error
 from informer.client.connection.kubeconfig import Cluster
 
-_SCHEMES = ("http", "https")
+SCHEMES = ("http", "https")
 
 
 def find_server(cluster: Cluster) -> URL:
     """Return the address of the API server."""
-    server = _parse(cluster.server)
-    if server is None or server.scheme not in _SCHEMES:
+    server = parse_address(cluster.server)
+    if server is None or server.scheme not in SCHEMES:
         problem = "is not an http or https address" if cluster.server else "is not set"
         raise cluster.error(f"server {problem}; write it as https://host:port")
     return server
@@ -30,18 +30,25 @@ def find_server(cluster: Cluster) -> URL:
 
 def find_proxy(cluster: Cluster) -> URL | None:
     """Return the cluster's `proxy-url`, or else the environment's proxy; None for a direct connection."""
-    server = find_server(cluster)
-    source, text = f"{cluster.title} in {cluster.file}: proxy-url", cluster.proxy_url
-    if not text:
-        source, text = _variable(f"{server.scheme}_proxy")
-        exemptions = _variable("no_proxy")[1].lower().split(",")
-        if not text or is_loopback(server) or any(_matches(server, one.strip()) for one in exemptions):
-            return None
-        text = text if "://" in text else f"http://{text}"
-    proxy = _parse(text)
+    if cluster.proxy_url:
+        return _parse_proxy(f"{cluster.title} in {cluster.file}: proxy-url", cluster.proxy_url)
+    return proxy_of_environment(find_server(cluster))
+
+
+def proxy_of_environment(server: URL) -> URL | None:
+    """Return the proxy that HTTPS_PROXY or HTTP_PROXY names, unless NO_PROXY covers the server."""
+    source, text = _variable(f"{server.scheme}_proxy")
+    exemptions = _variable("no_proxy")[1].lower().split(",")
+    if not text or is_loopback(server) or any(_matches(server, one.strip()) for one in exemptions):
+        return None
+    return _parse_proxy(source, text if "://" in text else f"http://{text}")
+
+
+def _parse_proxy(source: str, text: str) -> URL:
+    proxy = parse_address(text)
     if proxy is None:
         raise config_error(f"{source} is not an address; write it as http://host:port")
-    if proxy.scheme not in _SCHEMES:
+    if proxy.scheme not in SCHEMES:
         raise config_error(f"{source} is a {proxy.scheme} proxy, which aiohttp cannot use; name an http or https proxy")
     return proxy
 
@@ -54,10 +61,11 @@ def is_loopback(server: URL) -> bool:
         return server.raw_host == "localhost"
 
 
-def _parse(text: str) -> URL | None:
+def parse_address(text: str, base: URL | None = None) -> URL | None:
+    """Return an address that a request can be sent to, or None. With a `base` it may be relative."""
     text = text.strip()
     with suppress(ValueError, IndexError):
-        url = URL(text)
+        url = base.join(URL(text)) if base else URL(text)
         if url.scheme and url.host and url.port != 0 and text.isprintable() and " " not in text:
             url.host.encode("idna")  # as the resolver will
             return url

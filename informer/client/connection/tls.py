@@ -108,7 +108,7 @@ class Tls:
             try:
                 self.context.load_verify_locations(self.paths[0])
             except OSError:
-                problem = f"{authority.name} holds no PEM certificate; get the cluster's again"
+                problem = f"{authority.name} holds no PEM certificate; get it again"
                 raise cluster.error(problem, ssl.SSLError) from None
 
     def _identify_client(self, certificate: Pem, key: Pem | None) -> None:

@@ -70,7 +70,7 @@ async def refresh(api_client: Any, refused: int) -> None:
 
 
 async def _fetch_token(server: str, refused: str) -> str:
-    from informer.client.connection import identity, kubeconfig  # noqa: PLC0415 - `import informer` stays quick
+    from informer.client.connection import identity, kubeconfig, tokens  # noqa: PLC0415 - `import informer` stays quick
 
     context = _find_context(server, refused)
     # Of several sources the one that the client's loader has taken, which is not kubectl's choice.
@@ -79,7 +79,7 @@ async def _fetch_token(server: str, refused: str) -> str:
     token = (await identity.fetch_credentials(user, context.cluster)).authorization
     if not token or token == refused:
         raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig has no newer one; log in again")
-    if identity.claim(token, "sub") != identity.claim(refused, "sub"):
+    if tokens.claims(token).get("sub") != tokens.claims(refused).get("sub"):
         raise NoFreshTokenError(f"context {context.name!r} of the kubeconfig is another user's; {_HOW_TO}")
     return token
 

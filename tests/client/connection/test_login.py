@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import copy
 import json
 import os
@@ -15,7 +14,7 @@ import threading
 import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -33,7 +32,8 @@ from informer.client.http.api_client import with_own_connections
 from informer.client.http.single_request import request
 from tests.hosts import HOSTS
 from tests.kubeconfigs import NOWHERE, V1, Plugin, data, failure, isolate, write
-from tests.security.tls import Authority, _pass_on, tls_front
+from tests.oidc import jwt
+from tests.security.tls import Authority, proxy_to, tls_front
 
 PAST = "2000-01-01T00:00:00.123456789+01:00"
 
@@ -107,10 +107,6 @@ async def status(api: Any, **options: Any) -> Any:
     return 200
 
 
-def jwt(**claims: object) -> str:
-    return f"e30.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.c2ln"
-
-
 async def test_impersonation(server: Server, path: Path) -> None:
     """When the user impersonates another, it should say so in every request, and never lend its credentials without."""
     user = {"token": "t", "as": "zoë", "as-uid": "7", "as-groups": ["a,b", "c"], "as-user-extra": {"x/y": ["1", "2"]}}
@@ -178,7 +174,6 @@ async def test_a_token_of_the_caller(server: Server, path: Path) -> None:
     assert server.tokens == ["own", "own"]
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of kubernetes-asyncio's loader
 async def test_oidc(server: Server, path: Path) -> None:
     """When an OIDC token has expired, it should be renewed once, and a later 401 should not bring back the used refresh token."""
     fresh = jwt(exp=4e9, name="???")  # has a _ in base64
@@ -379,6 +374,55 @@ async def test_new_certificates(server: Server, path: Path, authority: Authority
     assert front.peers == ["old", "old", "old", "new", "new"]
 
 
+async def test_a_new_authority(
+    server: Server, path: Path, authority: Authority, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When the kubeconfig gets a new authority for the same server, it should trust that one, and fail no request."""
+    other = Authority.create(path.with_name("other"))
+
+    def name(url: str, root: str, user: Authority, **more: object) -> Path:
+        issued = user.issue(user.directory.name)
+        me = {"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)}
+        return write(path, {"server": url, "certificate-authority-data": root} | more, me=me)
+
+    old, new = data(authority.root.cert), data(other.root.cert)
+    async with (
+        tls_front(server.url, authority.server_context()) as front,
+        connect(name(front.url, old, authority)) as api,
+    ):
+        await front.demand(other.server_context())
+        for url, root, more in (
+            (f"{front.url}/other", new, {}),
+            (front.url, "", {"insecure-skip-tls-verify": True}),
+            (front.url, "junk", {}),
+        ):
+            name(url, root, other, **more)
+            with pytest.raises(aiohttp.ClientConnectorCertificateError):
+                await status(api)
+        name(front.url, new, other)
+        assert await status(api) == 200
+        name(front.url, old, authority)  # an authority that was taken out is trusted for a minute at most
+        await asyncio.sleep(61)
+        with pytest.raises(aiohttp.ClientConnectorCertificateError):
+            await status(api)
+    assert front.peers == ["other"]
+    assert caplog.text.count("the old authority stays in use") == 1
+
+
+@pytest.mark.real_time
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of kubernetes-asyncio's loader
+async def test_gcloud(server: Server, path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """When the provider is `gcp`, it should send the token of its command, and neither log nor store it."""
+    caplog.set_level("DEBUG")
+    answer = path.with_name("answer")
+    answer.write_text(json.dumps({"credential": {"access_token": "s3cret", "token_expiry": "2200-01-01T00:00:00Z"}}))
+    provider = {"name": "gcp", "config": {"cmd-path": "cat", "cmd-args": str(answer)}}
+    async with connect(write(path, server.url, me={"auth-provider": provider})) as api:
+        await status(api)
+    assert server.tokens == ["s3cret"]
+    assert "s3cret" not in caplog.text + path.with_name("config").read_text()
+
+
 @pytest.mark.parametrize("in_memory", sorted({False, hasattr(os, "memfd_create")}))
 async def test_no_key_is_left(
     server: Server, path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch, in_memory: bool
@@ -435,26 +479,6 @@ async def test_server_certificates(
                     await status(api)
             else:
                 assert await status(api) == 200
-
-
-@asynccontextmanager
-async def proxy_to(port: int, heads: list[bytes], tls: ssl.SSLContext | None = None) -> AsyncIterator[str]:
-    """A proxy whose tunnels all lead to one port, for the user `me` with the password `p@ss`."""
-
-    async def tunnel(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        heads.append(await reader.readuntil(b"\r\n\r\n"))
-        if base64.b64encode(b"me:p@ss") in heads[-1]:
-            inner_reader, inner_writer = await asyncio.open_connection("127.0.0.1", port)
-            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
-            await asyncio.gather(_pass_on(reader, inner_writer), _pass_on(inner_reader, writer))
-            inner_writer.close()
-        else:
-            writer.write(b"HTTP/1.1 407 No\r\nContent-Length: 0\r\n\r\n")
-        writer.close()
-
-    async with await asyncio.start_server(tunnel, "127.0.0.1", 0, ssl=tls) as proxy:
-        yield f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
-        await asyncio.sleep(1)
 
 
 @pytest.mark.filterwarnings("ignore:An HTTPS request is being sent through an HTTPS proxy")  # of older aiohttp

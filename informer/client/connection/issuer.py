@@ -1,0 +1,161 @@
+"""The two requests that trade a refresh token for new tokens, as client-go sends them.
+
+kubernetes-asyncio has its own, which verify no certificate. No error quotes an answer: it may repeat a secret.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import ssl
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, quote_plus
+
+import aiohttp
+from attrs import frozen
+from yarl import URL
+
+from informer.client.connection import route
+from informer.client.connection.kubeconfig import Cluster, User
+from informer.client.connection.tls import Tls, read_pem
+from informer.client.connection.tokens import basic
+
+_log = logging.getLogger("informer.api")
+
+_AUTHORITY = "idp-certificate-authority"
+_MAX_ANSWER_BYTES = 1 << 20
+_MAX_REQUESTS = 10
+_FIXES = {
+    "invalid_grant": "log in again",
+    "invalid_client": "check client-id and client-secret",
+    "unauthorized_client": "check client-id and client-secret",
+}
+"""By the error codes of RFC 6749."""
+
+
+@frozen(repr=False)
+class _Answer:
+    status: int
+    members: Mapping[str, Any]
+
+    @property
+    def refused(self) -> bool:
+        return self.status >= 300 or bool(self.members.get("error"))  # some providers refuse with 200
+
+    def text(self, name: str) -> str:
+        value = self.members.get(name)
+        return value if isinstance(value, str) else ""
+
+
+async def refresh(user: User, config: Mapping[str, str]) -> dict[str, str]:
+    """Return `id-token` and `refresh-token`, as far as the issuer has sent new ones.
+
+    Raises:
+        ConfigError: The issuer cannot be reached or trusted, or it refuses.
+    """
+    for name in ("refresh-token", "idp-issuer-url", "client-id"):
+        if name not in config:
+            raise user.error(f"auth-provider has no valid id-token, and no {name} to get one; log in again")
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as session:
+        issuer = _Issuer(user, session, _trust(user, config))
+        answer = await issuer.trade(await issuer.find_endpoint(config["idp-issuer-url"]), config)
+    tokens = {"id-token": answer.text("id_token"), "refresh-token": answer.text("refresh_token")}
+    return {name: token for name, token in tokens.items() if token}
+
+
+def _trust(user: User, config: Mapping[str, str]) -> ssl.SSLContext:
+    path = config.get(_AUTHORITY)
+    if path and Path(path).is_file():  # kubectl looks for this one file in the working directory
+        path = str(Path(path).absolute())
+    authority = read_pem(user, _AUTHORITY, path, config.get(f"{_AUTHORITY}-data"))
+    tls = Tls(Cluster(user.title, user.file), authority, None, None)
+    tls.close()
+    tls.context.hostname_checks_common_name = False
+    return tls.context
+
+
+@frozen(repr=False)
+class _Issuer:
+    _user: User
+    _session: aiohttp.ClientSession
+    _tls: ssl.SSLContext
+
+    async def find_endpoint(self, issuer: str) -> URL:
+        url = self._parse("idp-issuer-url", f"{issuer.strip().removesuffix('/')}/.well-known/openid-configuration")
+        answer = await self._ask(url)
+        if answer.status != 200 or not answer.text("token_endpoint"):
+            problem = f"the issuer {url.origin()} names no token_endpoint (status {answer.status})"
+            raise self._user.error(f"{problem}; check idp-issuer-url")
+        return self._parse("the issuer's token_endpoint", answer.text("token_endpoint"))
+
+    async def trade(self, endpoint: URL, config: Mapping[str, str]) -> _Answer:
+        """Name the client in a header and, if that is refused, in the form: many providers take only one of the two."""
+        form = {"grant_type": "refresh_token", "refresh_token": config["refresh-token"]}
+        client, secret = config["client-id"], config.get("client-secret", "")
+        answer = first = await self._ask(endpoint, form, basic(quote_plus(client), quote_plus(secret)))
+        if answer.refused:
+            form |= {"client_id": client} | ({"client_secret": secret} if secret else {})
+            answer = await self._ask(endpoint, form)
+        if not answer.refused:
+            return answer
+        # One of the two may only say that the client was named in the wrong way.
+        code = next((code for code in _FIXES if code in (first.text("error"), answer.text("error"))), "")
+        problem = f"the issuer {endpoint.origin()} refuses the refresh-token ({code or f'status {answer.status}'})"
+        raise self._user.error(f"{problem}; {_FIXES.get(code, 'try later, or log in again')}")
+
+    async def _ask(self, url: URL, form: Mapping[str, str] | None = None, authorization: str = "") -> _Answer:
+        """Send a GET, or a POST of a form. Redirects are followed here, since each host may have another proxy."""
+        for _ in range(_MAX_REQUESTS):
+            answer, location = await self._send(url, form, authorization)
+            if not location:
+                return answer
+            target = self._parse("a redirect of the issuer", location, url)
+            form = form if answer.status in {307, 308} else None
+            authorization = authorization if target.host == url.host else ""
+            url = target
+        raise self._user.error(f"the issuer {url.origin()} redirects without an end; check idp-issuer-url")
+
+    async def _send(self, url: URL, form: Mapping[str, str] | None, authorization: str) -> tuple[_Answer, str]:
+        """Return the answer, and the target if it is a redirect."""
+        where, proxy = f"the issuer {url.origin()}", route.proxy_of_environment(url)
+        if form and url.scheme == "http" and not route.is_loopback(url):
+            _log.warning("%s", self._user.error(f"{where} gets the refresh-token unencrypted; use https:"))
+        headers = {"Authorization": authorization} if authorization else {}
+        options: dict[str, Any] = {"ssl": self._tls, "proxy": proxy, "allow_redirects": False, "headers": headers}
+        try:
+            async with self._session.request("POST" if form else "GET", url, data=form, **options) as response:
+                moved = response.status in {301, 302, 303, 307, 308}
+                answer = _Answer(response.status, _members(await _read(response)))
+                return answer, response.headers.get("Location", "") if moved else ""
+        except aiohttp.ClientConnectorCertificateError as error:
+            reason = getattr(error.certificate_error, "verify_message", "").rstrip(".")
+            problem = f"the certificate of {where} is not trusted ({reason}); check {_AUTHORITY} and idp-issuer-url"
+            raise self._user.error(problem, OSError, ValueError) from None
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            reason = getattr(error, "strerror", None) or type(error).__name__
+            problem = f"cannot reach {where}{' through the proxy' if proxy else ''}: {reason}; check idp-issuer-url"
+            raise self._user.error(problem, OSError) from None
+
+    def _parse(self, source: str, text: str, base: URL | None = None) -> URL:
+        url = route.parse_address(text, base)
+        if url is None or url.scheme not in route.SCHEMES:
+            raise self._user.error(f"{source} is not an http or https address; check idp-issuer-url", ValueError)
+        return url
+
+
+async def _read(response: aiohttp.ClientResponse) -> bytes:
+    body = bytearray()
+    while len(body) <= _MAX_ANSWER_BYTES and (chunk := await response.content.readany()):
+        body += chunk
+    return bytes(body)
+
+
+def _members(body: bytes) -> Mapping[str, Any]:
+    """Read JSON or, as some providers answer, a form."""
+    try:
+        found = json.loads(body)
+    except (ValueError, RecursionError):
+        return dict(parse_qsl(body.decode(errors="replace")))
+    return found if isinstance(found, dict) else {}

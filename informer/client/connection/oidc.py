@@ -1,0 +1,113 @@
+"""The ID token of an OIDC `auth-provider`.
+
+Many issuers take a refresh token only once. The kubeconfig therefore holds the only valid one, for kubectl and for all other clients
+of that user: a renewal locks the file, reads it again, asks the `issuer`, and stores the answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+
+from informer.client.connection import issuer, token_storage
+from informer.client.connection.errors import ConfigError
+from informer.client.connection.kubeconfig import Kubeconfig, User
+from informer.client.connection.tokens import claims
+
+_log = logging.getLogger("informer.api")
+
+_SECONDS = 60.0
+"""How long the issuer may take."""
+_EARLY_SECONDS = 10.0
+"""As in client-go, a token is renewed so long before its end."""
+_LOGIN = ("idp-issuer-url", "client-id")
+_TOKENS = ("id-token", "refresh-token")
+# Tokens that could not be stored, by the outdated ones in the file. So the clients of one process still share a login.
+_unstored: dict[tuple[str | None, ...], dict[str, str]] = {}
+
+
+async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
+    """Return a valid ID token, and when to ask again, in seconds since 1970. `user` keeps the newest tokens.
+
+    A token that is due within `ahead` seconds is renewed already, if there is a refresh token.
+
+    Raises:
+        ConfigError: There is none.
+    """
+    config = _config(user)
+    if "id-token" in config and not claims(config["id-token"]):
+        raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again", ValueError)
+    until = time.time() + (ahead if "refresh-token" in config else 0)
+    if _due(config) <= until:
+        async with token_storage.locked(user.file):
+            config = await _renew(user, until)
+    return config["id-token"], _due(config)
+
+
+def subject(user: User) -> object:
+    """Return the person that the stored ID token names, if there is one."""
+    return claims(_config(user).get("id-token", "")).get("sub")
+
+
+async def _renew(user: User, until: float) -> dict[str, str]:
+    in_file = _read_again(user)
+    key = tuple(map(in_file.get, _LOGIN + _TOKENS))
+    config = in_file | _unstored.get(key, {}) if in_file else _config(user)
+    if _due(config) > until:
+        return _keep(user, config)
+    try:
+        async with asyncio.timeout(_SECONDS):
+            new = await issuer.refresh(user, config)
+    except TimeoutError:
+        raise user.error(f"the issuer gave no answer within {_SECONDS:g} s; check idp-issuer-url", OSError) from None
+    config = _keep(user, config | new)
+    tokens = {name: config[name] for name in _TOKENS if name in config}
+    if in_file:
+        first_time, _unstored[key] = key not in _unstored, tokens
+        try:
+            await token_storage.store(user, tokens, in_place_of=in_file.get("refresh-token"))
+        except (OSError, ValueError) as error:
+            if first_time and tokens["refresh-token"] != in_file.get("refresh-token"):
+                problem = f"cannot store the new refresh-token: {getattr(error, 'strerror', None) or error}"
+                _log.warning("%s", user.error(f"{problem}; other programs may have to log in again"))
+        else:
+            del _unstored[key]
+    if "id-token" not in new:
+        raise user.error("the issuer sent no id_token; log in again, with the scope openid")
+    return config
+
+
+def _read_again(user: User) -> dict[str, str]:
+    """Return the provider's fields as the kubeconfig has them now; none if it has no longer this person's login."""
+    with suppress(ConfigError):
+        now = Kubeconfig([user.file]).user(user.name)
+        if now and subject(user) in (None, subject(now)):
+            config, ours = _config(now), _config(user)
+            if all(config.get(name) == ours.get(name) for name in _LOGIN):
+                return config
+    return {}
+
+
+def _config(user: User) -> dict[str, str]:
+    config = (user.auth_provider or {}).get("config")
+    fields = config.items() if isinstance(config, dict) else ()
+    return {name: str(value) for name, value in fields if value not in (None, "")}
+
+
+def _keep(user: User, config: dict[str, str]) -> dict[str, str]:
+    user.auth_provider = {"name": "oidc", "config": config}
+    return config
+
+
+def _due(config: Mapping[str, str]) -> float:
+    """Return when the ID token must be renewed."""
+    if "id-token" not in config:
+        return -math.inf
+    end = claims(config["id-token"]).get("exp")
+    if isinstance(end, int | float):
+        return min(max(end, 0), 1e18) - _EARLY_SECONDS
+    return -math.inf if "refresh-token" in config else math.inf

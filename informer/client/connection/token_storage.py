@@ -1,0 +1,169 @@
+"""Writes the new tokens of an `auth-provider` into its kubeconfig, and changes nothing else there."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import json
+import os
+import stat
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import ExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from informer.client.connection.kubeconfig import TEXT_KEYS, User
+from informer.codec import kube_yaml
+
+if sys.platform != "win32":
+    import fcntl
+
+_RENEWAL_SECONDS = 70.0
+"""How long to wait for another client's renewal."""
+_KUBECTL_SECONDS = 2.0
+"""How long to wait for kubectl's lock. It holds that only to write, so an older one is left over from a crash."""
+_NOT_REPLACEABLE = {errno.EBUSY, errno.EACCES, errno.EPERM, errno.EROFS, errno.EXDEV}
+
+
+@asynccontextmanager
+async def locked(path: str) -> AsyncIterator[None]:
+    """Keep other clients of this library, in any process, from renewing at the same time; as far as the system can lock files."""
+    with ExitStack() as stack:
+
+        def lock() -> None:
+            if sys.platform != "win32" and Path(path).is_file():
+                with ExitStack() as attempt:  # opened each time, since the holder replaces the file
+                    file = attempt.enter_context(Path(path).open("rb"))
+                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    attempt.callback(fcntl.flock, file, fcntl.LOCK_UN)  # a forked child may have it open as well
+                    stack.push(attempt.pop_all())
+
+        await _try_for(_RENEWAL_SECONDS, lock)
+        yield
+
+
+async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | None) -> None:
+    """Set fields of a user's `auth-provider`, if its refresh token is still `in_place_of`: a new login may have come between.
+
+    Raises:
+        OSError: The file cannot be written.
+        ValueError: It is no longer YAML.
+    """
+    path = _find_writable(user.file)
+    with ExitStack() as stack:
+
+        def lock_as_kubectl() -> None:
+            marker = Path(f"{user.file}.lock")
+            marker.touch(0, exist_ok=False)
+            stack.callback(marker.unlink, missing_ok=True)
+
+        try:
+            await _try_for(_KUBECTL_SECONDS, lock_as_kubectl)
+        finally:  # also when this is cancelled: the issuer has taken the old token
+            _update(path, user.name, tokens, in_place_of)
+
+
+async def _try_for(seconds: float, lock: Callable[[], None]) -> None:
+    """Call `lock` until it succeeds. Go on without if it stays taken, or if there are no such locks."""
+    for _ in range(int(seconds / 0.05)):
+        try:
+            return lock()
+        except (BlockingIOError, FileExistsError):
+            await asyncio.sleep(0.05)
+        except OSError:
+            break
+    return None
+
+
+def _find_writable(name: str) -> Path:
+    path = Path(os.path.realpath(name))  # a link stays a link
+    if not (path.is_file() and path.stat().st_mode & 0o222 and os.access(path, os.W_OK)):  # root could write any
+        raise PermissionError(errno.EACCES, "the file is read-only")
+    return path
+
+
+def _update(path: Path, user: str, tokens: Mapping[str, str], in_place_of: str | None) -> None:
+    content = _with_tokens(path.read_bytes(), user, tokens, in_place_of)
+    if content is None:
+        return
+    try:
+        _replace(path, content)
+    except OSError as error:
+        if error.errno not in _NOT_REPLACEABLE:
+            raise
+        # A file that is mounted by itself, is another user's, or lies in a read-only folder. kubectl always writes so.
+        with path.open("r+b") as file:
+            file.write(content)
+            file.truncate()
+
+
+def _replace(path: Path, content: bytes) -> None:
+    """Replace a file in one step, by one with the same mode and owner."""
+    old = path.stat()
+    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".informer-")
+    new = Path(name)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            if sys.platform != "win32":
+                os.fchown(descriptor, old.st_uid, old.st_gid)
+            new.chmod(stat.S_IMODE(old.st_mode))
+            file.write(content)
+            file.flush()
+            os.fsync(descriptor)
+        new.replace(path)
+    finally:
+        new.unlink(missing_ok=True)
+
+
+def _with_tokens(content: bytes, user: str, tokens: Mapping[str, str], in_place_of: str | None) -> bytes | None:
+    """Return a kubeconfig with new tokens; None if it has not the old one."""
+    document = kube_yaml.load(content, TEXT_KEYS)
+    try:
+        position = next(n for n, one in enumerate(document["users"]) if isinstance(one, dict) and _is(one, user))
+        path = ("users", position, "user", "auth-provider", "config")
+        config = document["users"][position]["user"]["auth-provider"]["config"]
+        if str(config["refresh-token"]) != in_place_of:
+            return None
+    except (LookupError, TypeError, StopIteration):
+        return None
+    config.update(tokens)
+    with suppress(LookupError, ValueError, yaml.YAMLError):
+        text = content.decode()
+        for name, token in tokens.items():
+            text = _set(text, path, name, token)
+        if kube_yaml.load(text, TEXT_KEYS) == document:
+            return text.encode()
+    # Such as UTF-16, or a token that comes through an alias. The comments are lost then, as they always are with kubectl.
+    is_json = content.lstrip().startswith(b"{")
+    return (json.dumps(document, indent=2) if is_json else kube_yaml.dump(document)).encode()
+
+
+def _is(entry: Mapping[str, Any], name: str) -> bool:
+    return str(entry.get("name") or "") == name
+
+
+def _set(text: str, path: tuple[str | int, ...], name: str, token: str) -> str:
+    """Set one member of the mapping at `path`, in the text of YAML or JSON."""
+    if text.startswith("\ufeff"):  # parsers differ in whether they count it
+        return text[0] + _set(text[1:], path, name, token)
+    node: Any = yaml.compose(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    for step in path:
+        node = node.value[step] if isinstance(step, int) else _members(node)[step][1]
+    members, quoted = _members(node), json.dumps(token)
+    if name in members:
+        value = members[name][1]
+        start = value.start_mark.index
+        old = text[start : value.end_mark.index].rstrip()  # a block scalar ends with its line break
+        return text[:start] + (quoted if old else f" {quoted}") + text[start + len(old) :]
+    before = members["refresh-token"][0].start_mark
+    line_break = "\r\n" if "\r\n" in text else "\n"
+    member = f'"{name}": {quoted}, ' if node.flow_style else f"{name}: {quoted}{line_break}{' ' * before.column}"
+    return text[: before.index] + member + text[before.index :]
+
+
+def _members(node: Any) -> dict[str, tuple[Any, Any]]:
+    return {key.value: (key, value) for key, value in node.value}

@@ -1,0 +1,229 @@
+"""How the tokens of an OIDC `auth-provider` are shared and stored. What is sent is compared with kubectl in `tests/real`."""
+
+# ruff: noqa: ASYNC240 - the files are what is tested
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import json
+import os
+import ssl
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer import connect
+from informer.client.connection import oidc
+from informer.client.http.single_request import request
+from informer.codec import kube_yaml
+from tests.kubeconfigs import failure, isolate, write
+from tests.oidc import EXPIRED, Provider, jwt, serving
+from tests.security.tls import Authority, proxy_to
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, ssl.SSLContext]:
+    authority = Authority.create(tmp_path_factory.mktemp("oidc") / "authority")
+    issued, context = (
+        authority.issue("issuer", names="DNS:localhost,DNS:issuer.test"),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+    )
+    context.load_cert_chain(issued.cert, issued.key)
+    return authority.root.cert, context
+
+
+@pytest.fixture
+async def provider(authority: tuple[Path, ssl.SSLContext], monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Provider]:
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority[0]))
+    monkeypatch.setattr(oidc, "_unstored", {})
+    async with serving(Provider(), authority[1]) as provider:
+        yield provider
+
+
+@pytest.fixture
+def path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, provider: Provider) -> Path:
+    isolate(monkeypatch, tmp_path)
+    return write(tmp_path / "config", provider.url, me=provider.user())
+
+
+async def use(path: Path) -> None:
+    async with connect(path) as api:
+        await request(api, "GET", "/api", timeout=60)
+
+
+def stored(path: Path) -> Any:
+    return kube_yaml.load(path.read_bytes())["users"][-1]["user"]["auth-provider"]["config"]
+
+
+HEAD = """\
+# Zoë's clusters 🙂
+current-context: me
+contexts: [{name: me, context: {cluster: c, user: me}}]
+clusters: [{name: c, cluster: {server: URL}}]
+unknown: 012   # stays
+users:
+- name: other
+  user: {auth-provider: {name: oidc, config: {id-token: a.b.c, refresh-token: s3cret-0}}}
+- name: me
+  user:
+    auth-provider:
+      name: oidc
+      config:
+        idp-issuer-url: URL/realm
+        client-id: kube
+        client-secret: 's3cret'
+"""
+NEW = "        id-token: ID\n        refresh-token: REFRESH\n"
+
+
+@pytest.mark.parametrize(("start", "line_break"), [("", "\n"), ("\ufeff", "\r\n")])
+@pytest.mark.parametrize(
+    "tokens",
+    [
+        f"        id-token: {EXPIRED}\n        refresh-token: 's3cret-0'\n",
+        f"        id-token: >-\n          {EXPIRED}\n        refresh-token: |-\n          s3cret-0\n",
+        "        id-token:\n        refresh-token: s3cret-0\n",
+        "        refresh-token: s3cret-0\n",
+    ],
+    ids=["plain", "blocks", "empty", "missing"],
+)
+async def test_the_rest_stays(provider: Provider, path: Path, tokens: str, start: str, line_break: str) -> None:
+    """When it stores new tokens, every other byte of the file should stay."""
+
+    def content(tokens: str) -> bytes:
+        return f"{start}{HEAD}{tokens}# the end\n".replace("URL", provider.url).replace("\n", line_break).encode()
+
+    path.write_bytes(content(tokens))
+    await use(path)
+    new = NEW.replace("ID", f'"{provider.issued[0]}"').replace("REFRESH", f'"{provider.refresh_token}"')
+    assert path.read_bytes() == content(new)
+
+
+@pytest.mark.parametrize(("indent", "by"), [(None, "Zoë"), ("\t", "🙂")])
+@pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
+async def test_json_stays_json(provider: Provider, path: Path, indent: str | None, by: str, token: str | None) -> None:
+    """When the kubeconfig is JSON, it should be the same JSON with the new tokens."""
+    content = json.loads(write(path, provider.url, me=provider.user(**{"id-token": token})).read_text()) | {"by": by}
+    path.write_text(json.dumps(content, indent=indent))
+    await use(path)
+    content["users"][0]["user"] = provider.user(**{"id-token": provider.issued[0]})
+    assert json.loads(path.read_text()) == content
+
+
+@pytest.mark.parametrize(
+    ("tokens", "encoding"), [("<<: {refresh-token: s3cret-0}", "utf-8"), ("refresh-token: s3cret-0", "utf-16")]
+)
+async def test_unusual_files(provider: Provider, path: Path, tokens: str, encoding: str) -> None:
+    """When the tokens cannot be set in the text, the file should be written anew with the same values."""
+    path.write_text(f"{HEAD}        {tokens}\n".replace("URL", provider.url), encoding=encoding)
+    expected = kube_yaml.load(path.read_bytes())
+    await use(path)
+    expected["users"][1]["user"] = provider.user(**{"id-token": provider.issued[0]})
+    assert kube_yaml.load(path.read_bytes()) == expected
+
+
+async def test_one_step(provider: Provider, path: Path) -> None:
+    """When it stores tokens, a reader should have the old file or the new one, and link, mode and owner should stay."""
+    link = path.with_name("link")
+    link.symlink_to(path)
+    path.chmod(0o640)
+    if not os.getuid():
+        os.chown(path, 1234, 1234)
+    before, content = path.stat(), path.read_bytes()
+    with path.open("rb") as reader:
+        await use(link)
+        assert reader.read() == content
+    after = path.stat()
+    assert (after.st_mode, after.st_uid, after.st_gid) == (before.st_mode, before.st_uid, before.st_gid)
+    assert stored(path)["refresh-token"] == provider.refresh_token
+    assert (link.is_symlink(), sorted(one.name for one in path.parent.iterdir())) == (True, ["config", "link"])
+
+
+@pytest.mark.parametrize("code", [errno.EBUSY, errno.ENOSPC])
+async def test_no_new_file(provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+    """When the file is a mount point, it should be written in place; when the disk is full, it should stay as it is."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(Path, "replace", refuse)
+    await use(path)
+    assert stored(path)["refresh-token"] == (provider.refresh_token if code == errno.EBUSY else "s3cret-0")
+    assert list(path.parent.iterdir()) == [path]
+
+
+async def test_read_only(provider: Provider, path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """When the file is read-only, it should stay, the clients of this process should go on, and one warning should say so."""
+    path.chmod(0o400)
+    content, provider.lifetime = path.read_bytes(), 5
+    await use(path)
+    await use(path)
+    assert (path.read_bytes(), len(set(provider.received)), len(provider.received)) == (content, 4, 4)
+    [warning] = caplog.messages
+    assert "cannot store the new refresh-token: the file is read-only" in warning
+
+
+async def test_many_clients(provider: Provider, path: Path) -> None:
+    """When many clients of one user start at once, one should renew for all."""
+    await asyncio.gather(*(use(path) for _ in range(5)))
+    assert provider.received == ["s3cret-0"]
+
+
+async def test_a_lock_of_kubectl(provider: Provider, path: Path) -> None:
+    """When kubectl is writing, it should wait and keep that change; a lock that is left over should not cost the token."""
+    lock = path.with_name("config.lock")
+    lock.touch()
+    using = asyncio.create_task(use(path))
+    await asyncio.sleep(1)
+    assert (provider.received, stored(path)["refresh-token"]) == (["s3cret-0"], "s3cret-0")
+    path.write_text(path.read_text().replace("{", '{"preferences": {}, ', 1))
+    await using
+    assert (stored(path)["refresh-token"], "preferences" in path.read_text()) == (provider.refresh_token, True)
+    assert lock.exists()
+
+
+async def test_another_person(provider: Provider, path: Path) -> None:
+    """When another person has logged in under the same entry, it should neither use nor overwrite that login."""
+    provider.lifetime = 5
+    async with connect(path) as api:
+        theirs = provider.user(**{"id-token": jwt(sub="admin", exp=1), "refresh-token": "theirs"})
+        content = write(path, provider.url, me=theirs).read_bytes()
+        await request(api, "GET", "/api", timeout=60)
+    assert (path.read_bytes(), len(provider.issued), "theirs" in provider.received) == (content, 2, False)
+
+
+async def test_no_id_token(provider: Provider, path: Path) -> None:
+    """When the issuer takes the refresh token and sends no ID token, the new refresh token should still be stored."""
+    provider.habits = frozenset({"no ID token"})
+    assert "sent no id_token" in str(await failure(path))
+    assert stored(path)["refresh-token"] == provider.refresh_token != "s3cret-0"
+
+
+async def test_a_silent_issuer(provider: Provider, path: Path) -> None:
+    """When the issuer is silent, a request with a valid token should not wait for it, and a new client for a minute at most."""
+    provider.lifetime = 100
+    async with connect(path) as api:
+        provider.silent = True
+        await asyncio.sleep(61)
+        await request(api, "GET", "/api", timeout=2)
+        provider.silent = False
+        await asyncio.sleep(61)
+        await request(api, "GET", "/api", timeout=2)
+        assert len(provider.issued) == 2
+    provider.silent = True
+    assert "no answer within 60 s" in str(await failure(write(path, provider.url, me=provider.user())))
+
+
+async def test_proxy(provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the environment names a proxy, the issuer should be asked through it; an error should not show its password."""
+    heads: list[bytes] = []
+    write(path, provider.url, me=provider.user(**{"idp-issuer-url": "https://issuer.test/realm"}))
+    async with proxy_to(int(provider.url.rpartition(":")[2]), heads) as proxy:
+        monkeypatch.setenv("HTTPS_PROXY", f"http://me:s3cret@{proxy}")
+        assert "through the proxy" in str(await failure(path))
+        monkeypatch.setenv("HTTPS_PROXY", f"http://me:p%40ss@{proxy}")
+        await use(path)
+    assert {head.split()[1] for head in heads} == {b"issuer.test:443"}
