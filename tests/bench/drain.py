@@ -12,6 +12,7 @@ import os
 import re
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,9 @@ from tests.real.draining import Pool, record
 
 READY_AFTER = 2
 WAITING_SECONDS = 60
+
+Drain = Callable[[Cluster, list[str]], Awaitable[int]]
+"""Drains the nodes, and returns how many evictions the server has refused."""
 
 
 @frozen
@@ -53,58 +57,66 @@ SCENES = [
 ]
 
 
-async def ours(cluster: Cluster, nodes: list[str]) -> None:
+async def ours(cluster: Cluster, nodes: list[str]) -> int:
     async with informer.connect(cluster.kubeconfig) as api:
+        sent = record(api)
         await eviction.drain(api, nodes, timeout=600)
+    return sum(one.is_eviction and one.status >= 400 for one in sent)
 
 
-async def kubectl(cluster: Cluster, nodes: list[str]) -> None:
-    await cluster.kubectl("drain", "--ignore-daemonsets", *nodes)
+async def kubectl(cluster: Cluster, nodes: list[str]) -> int:
+    log = await cluster.shell(f"kubectl drain --ignore-daemonsets -v=6 {' '.join(nodes)} 2>&1")
+    statuses = re.findall(r'/eviction"? (?:status=")?(\d{3})', log)
+    assert statuses, "kubectl's log of requests has another form"
+    return sum(int(status) >= 400 for status in statuses)
 
 
-async def refusals(cluster: Cluster) -> int:
-    """Return the server's own count of the evictions that it has refused."""
-    counts = re.findall(
-        r'^apiserver_request_total\{code="[45].*subresource="eviction".* (\d+)$', await cluster.metrics(), re.MULTILINE
-    )
-    return sum(map(int, counts))
+async def play(cluster: Cluster, scenes: list[Scene], drain: Drain) -> list[dict[str, Any]]:
+    """Set the scenes, and then drain them side by side."""
+    async with AsyncExitStack() as stack:
+        stages = [await _set(cluster, scene, stack) for scene in scenes]
+        return await asyncio.gather(
+            *(_timed(*stage, scene, drain) for stage, scene in zip(stages, scenes, strict=True))
+        )
 
 
-async def play(
-    cluster: Cluster, scene: Scene, drain: Callable[[Cluster, list[str]], Awaitable[None]]
-) -> dict[str, Any]:
+async def _set(cluster: Cluster, scene: Scene, stack: AsyncExitStack) -> tuple[Pool, list[str]]:
     pool = Pool(cluster, await cluster.namespace())
     nodes = await pool.nodes(scene.nodes)
     if scene.migration_seconds:
         for number in range(scene.pods):
             await pool.machine(f"machine-{number}", nodes[0])
-        async with pool.migrations(scene.migration_seconds):
-            return await _timed(pool, scene, nodes, drain)
+        await stack.enter_async_context(pool.migrations(scene.migration_seconds))
+        return pool, nodes
     await pool.app("web", scene.pods, ready_after=READY_AFTER)
     await pool.nodes(1)  # for the replacements
     if scene.max_unavailable is not None:
         await pool.budget("web", scene.max_unavailable)
-    return await _timed(pool, scene, nodes, drain)
+    return pool, nodes
 
 
-async def _timed(
-    pool: Pool, scene: Scene, nodes: list[str], drain: Callable[[Cluster, list[str]], Awaitable[None]]
-) -> dict[str, Any]:
-    cluster = pool.cluster
-    refused, began = await refusals(cluster), time.monotonic()
-    draining = asyncio.ensure_future(drain(cluster, nodes))
+async def _timed(pool: Pool, nodes: list[str], scene: Scene, drain: Drain) -> dict[str, Any]:
+    began, draining = time.monotonic(), asyncio.ensure_future(drain(pool.cluster, nodes))
     if scene.closed_seconds:
         await asyncio.sleep(scene.closed_seconds)
         began = time.monotonic()
         await pool.allow("web", scene.pods)
-    await draining
+    refused = await draining
     seconds = time.monotonic() - began
     assert not await pool.pods(*nodes)
-    return {
-        "seconds": round(seconds, 2),
-        "refused": await refusals(cluster) - refused,
-        "load": round(os.getloadavg()[0], 1),
-    }
+    return {"seconds": round(seconds, 2), "refused": refused, "load": round(os.getloadavg()[0], 1)}
+
+
+async def scenes(cluster: Cluster) -> list[dict[str, Any]]:
+    """Play each scene with both commands. Those with a budget mostly wait, so they share their minute."""
+    rows = {scene: {"scene": scene.name, "limit": scene.limit} for scene in SCENES}
+    waiting = [scene for scene in SCENES if scene.max_unavailable is not None]
+    for group in (waiting, *([scene] for scene in SCENES if scene not in waiting)):
+        for drain in (kubectl, ours):
+            for scene, figures in zip(group, await play(cluster, group, drain), strict=True):
+                rows[scene][drain.__name__] = figures
+                print(scene.name, drain.__name__, figures, flush=True)
+    return list(rows.values())
 
 
 async def fleet(cluster: Cluster, size: int) -> dict[str, Any]:
@@ -181,12 +193,8 @@ async def measure(kubeconfig: Path, part: str, nodes: int) -> dict[str, Any]:
         )
         if part == "fleet":
             return {"machine": machine, **await fleet(cluster, nodes)}
-        rows = []
-        for scene in SCENES:
-            both = {drain.__name__: await play(cluster, scene, drain) for drain in (kubectl, ours)}
-            rows.append({"scene": scene.name, "limit": scene.limit, **both})
-            print(rows[-1], flush=True)
-        return {"machine": machine, "rows": rows}
+        together = "Each command drains the first, second and fourth scene side by side."
+        return {"machine": f"{together} {machine}", "rows": await scenes(cluster)}
 
 
 def document(results: dict[str, Any]) -> str:
@@ -224,9 +232,11 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
     results = json.loads(file.read_text()) if file.exists() else {}
     out.mkdir(parents=True, exist_ok=True)
     for part in parts:
+        began = time.monotonic()
         with controlplane.running() as kubeconfig:
             os.environ["PATH"] = f"{kubeconfig.parent / 'bin'}{os.pathsep}{os.environ['PATH']}"
             results[part] = asyncio.run(measure(kubeconfig, part, nodes))
+        print(f"{part}: measured in {time.monotonic() - began:.0f} s", flush=True)
         file.write_text(json.dumps(results, indent=1) + "\n")
     if page.exists():
         page.write_text(put_into(page.read_text(), document(results), "drains"))
