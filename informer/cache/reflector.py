@@ -18,7 +18,7 @@ from typing import Generic, Literal, Protocol, TypeVar
 from attrs import evolve
 
 from informer.cache.backoff import Limiter, RetryDelays
-from informer.cache.idle_timeout import IdleTimeout
+from informer.cache.idle_timeout import Cutoff, IdleTimeout
 from informer.cache.reflector_state import (
     LIST_ATTEMPTS,
     SHORT_WATCH_SECONDS,
@@ -33,6 +33,7 @@ from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError, InformerError
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
+from informer.core.timers import EARLY
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.listerwatcher import activity, timeouts
@@ -209,7 +210,7 @@ class Reflector(Generic[T]):
         try:
             while True:
                 await self._limiter.wait()
-                if clock() >= self._relist_at:
+                if clock() + EARLY >= self._relist_at:
                     self._relist_at = math.inf
                     self._state.request_list(LIST_ATTEMPTS if self._waiting else 1)
                 await self._request(self._state.next_phase(clock()))
@@ -310,7 +311,7 @@ class Reflector(Generic[T]):
 
     def _recovered(self) -> None:
         """Note, and log, that what failed works again. No watch makes up for an overdue list."""
-        if self._state.overdue:
+        if not self._state.trusts_open_watch:
             return
         failures = self._connection.failures
         self._connection.recovered()
@@ -390,34 +391,46 @@ class Reflector(Generic[T]):
 
     async def _check_version(self) -> None:
         page = await self._source.list(ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout))
-        self._state.on_version(page.resource_version, asyncio.get_running_loop().time())
-        if not self._state.overdue:
+        if self._state.on_version(page.resource_version, asyncio.get_running_loop().time()) and not self._state.overdue:
             self._connection.confirmed()
 
     # ------------------------------------------------------------------ WATCH, and streaming lists
 
     async def _watch(self, *, stream: bool) -> None:
-        state, idle = self._state, IdleTimeout()
+        """Follow one connection of a watch."""
+        state, idle, clock = self._state, IdleTimeout(), asyncio.get_running_loop().time
+        renewing = state.renewing
         options = WatchOptions(
             resource_version="" if stream and state.require_latest else state.version,
-            timeout=self._watch_timeout * (1 + self._rng()),
+            timeout=self._watch_timeout * (1 + self._rng()) if renewing is None else renewing.seconds_left(clock()),
             send_initial_events=stream,
             request_timeout=self._request_timeout,
         )
-        with activity.reported_to(idle.heard):
+        silence: float | None = None  # after which it is renewed; never for a source without connections
+
+        def on_connection(other_watches: int) -> None:
+            nonlocal silence
+            if state.renewals.allowed(clock()):
+                silence = timeouts.watch_silence(other_watches)
+
+        with activity.reported_to(activity.Listener(idle.heard, on_connection)):
             async with self._source.watch(options) as events, idle:
-                watch = WatchRecord(state.version, asyncio.get_running_loop().time(), heard=stream)
+                opened = clock()
+                watch = state.on_watch_opened(options.timeout, opened)
                 if stream:
+                    watch.heard = True
                     state.streams.on_opened()
                     await self._fetch_and_publish(self._stream_list(events, idle))
                     self._phase = Phase.WATCH  # from here on an error is one of a watch, and no reason to list again
-                if not state.overdue:
-                    self._connection.watch_opened()
-                await self._follow(events, idle, watch)
-        if idle.expired and self._phase is Phase.STREAM:
+                if state.trusts_open_watch:
+                    self._connection.watch_opened(renewed=renewing is not None)
+                if silence is not None and opened < watch.ends_at:  # a later connection is the last: it ends, or fails
+                    idle.suspect(after=silence, end_due=opened + options.timeout)
+                await self._follow(events, idle, watch, opened=opened, streamed=stream)
+        if idle.cutoff is Cutoff.DEAD and self._phase is Phase.STREAM:
             message = f"nothing came for {idle.limit:.0f} s, and no mark that the list is complete"
             raise ApiError(message, reason="UnmarkedList")
-        if idle.expired:
+        if idle.cutoff is Cutoff.DEAD:
             message = f"watch {state.name}: no bookmark for {idle.limit:.0f} s; the connection seems dead"
             raise ApiError(message, reason="Timeout")
 
@@ -434,40 +447,52 @@ class Reflector(Generic[T]):
             elif not isinstance(event, Bookmark):
                 pending.add(event)
             elif event.initial_events_end:
-                idle.allow(None)
+                idle.allow(math.inf)
                 return pending, event.resource_version
             else:
                 pending.unidentifiable += event.unidentifiable
         raise ApiError(f"watch {self._state.name}: the stream ended before its list was complete", reason="StreamEnded")
 
-    async def _follow(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord) -> None:
-        """Apply changes until the watch ends, and report how it went."""
+    async def _follow(
+        self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord, *, opened: float, streamed: bool
+    ) -> None:
+        """Apply changes until the connection ends, and report how it went."""
         loop = asyncio.get_running_loop()
-        healthy = loop.call_later(self._backoff.healthy_after, self._recover_if_healthy, watch)
+        healthy = loop.call_later(self._backoff.healthy_after, self._recover_if_healthy, opened)
         idle.interrupt_at(self._relist_at)
         self._open_watch = idle
         try:
-            await self._apply_changes(events, idle, watch)
+            heard = await self._apply_changes(events, idle, watch, confirms_from=opened + SHORT_WATCH_SECONDS)
+            lasted = loop.time() - opened
+            if lasted < SHORT_WATCH_SECONDS and not (heard or streamed):
+                message = f"watch {self._state.name}: ended after {lasted:.1f} s without an event"
+                raise ApiError(message, reason="ShortWatch")
             watch.clean = True
         finally:
             self._open_watch = None
             healthy.cancel()
-            self._recover_if_healthy(watch)
-            if not idle.interrupted:
-                self._state.on_watch_end(watch, loop.time())
-        lasted = loop.time() - watch.opened
-        if lasted < SHORT_WATCH_SECONDS and not watch.heard:
-            message = f"watch {self._state.name}: ended after {lasted:.1f} s without an event"
-            raise ApiError(message, reason="ShortWatch")
-        if watch.confirmed_at == loop.time() and not self._state.overdue:
-            self._connection.confirmed()
+            self._recover_if_healthy(opened)
+            self._report_end(watch, idle.cutoff)
 
-    async def _apply_changes(self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord) -> None:
+    def _report_end(self, watch: WatchRecord, cutoff: Cutoff | None) -> None:
+        state = self._state
+        if cutoff is Cutoff.SILENT and not watch.clean:
+            _log.debug("%s: the watch is silent; it goes on over a new connection", state.name)
+            state.on_renewal(watch)
+        elif cutoff is not Cutoff.INTERRUPTED:
+            confirmed = state.on_watch_end(watch, asyncio.get_running_loop().time())
+            if confirmed and not state.overdue:
+                self._connection.confirmed()
+
+    async def _apply_changes(
+        self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord, *, confirms_from: float
+    ) -> bool:
+        """Apply the events of one connection. Returns True if there were any."""
         store, state, connection, clock = self._store, self._state, self._connection, asyncio.get_running_loop().time
-        time_slice, moved, confirms_from = TimeSlice(), False, watch.opened + SHORT_WATCH_SECONDS
+        time_slice, heard, moved = TimeSlice(), False, False
         async for event in events:
             idle.last_heard = now = clock()
-            watch.heard = True
+            watch.heard = heard = True
             if isinstance(event, Bookmark):
                 self._apply_bookmark(event, idle)
             else:
@@ -481,14 +506,21 @@ class Reflector(Generic[T]):
                     state.advance(event.resource_version)
             if not moved and state.version != watch.version:
                 moved = True
-                self._recovered()
+                self._watch_works()
             if now >= confirms_from:
                 watch.confirmed_at = now
+                if state.watches_in_doubt:
+                    self._watch_works()
                 if moved or not state.overdue:
                     connection.confirmed(by_open_watch=True)
             # Only now, when the handlers' tasks are due as well: a turn of its own would cost 20,000 instructions.
             if time_slice.expired():
                 await time_slice.yield_to_loop()
+        return heard
+
+    def _watch_works(self) -> None:
+        self._state.watches_in_doubt = False
+        self._recovered()
 
     def _apply_bookmark(self, bookmark: Bookmark, idle: IdleTimeout) -> None:
         with store_errors():
@@ -500,9 +532,9 @@ class Reflector(Generic[T]):
             self._state.on_bookmark(bookmark.resource_version)
             idle.bookmark()
 
-    def _recover_if_healthy(self, watch: WatchRecord) -> None:
+    def _recover_if_healthy(self, opened: float) -> None:
         """Forget the failures once a watch has lasted long enough."""
-        if self._backoff.survived(asyncio.get_running_loop().time() - watch.opened):
+        if self._backoff.survived(asyncio.get_running_loop().time() - opened):
             self._state.on_healthy()
             self._recovered()
             if self._state.overdue and self._watch_has_failed:  # the list may have failed for the same reason

@@ -1,20 +1,23 @@
 """Decides which request comes next: the rules of list, watch and relist, without any input or output.
 
-The reflector sends a request, reports here how it ended (`on_list`, `on_version`, `on_watch_end`, `on_error`), and asks
-`next_phase` for the next one. No request is repeated for ever, whatever the cause of its failure:
+The reflector sends a request, reports here how it ended (`on_list`, `on_version`, `on_watch_end`, `on_renewal`,
+`on_error`), and asks `next_phase` for the next one. No request is repeated for ever, whatever the cause of its failure:
 
 - As long as watches from our version work, they go on. When they fail, a LIST is tried; when that fails, a watch again.
 - When the server does not know our version any more, only a LIST can help. It asks in other ways until one succeeds.
 - When a list is due and fails, watches go on, but the list is overdue until one succeeds.
+- A watch that is renewed over another connection, see `Renewals`, is still one watch for these rules.
 """
 
 from __future__ import annotations
 
 import enum
 import logging
+import math
 
 from attrs import define, field
 
+from informer.cache.renewals import Renewals
 from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
 from informer.listerwatcher.protocol import ListOptions
 from informer.listerwatcher.storage_errors import is_storage_error
@@ -34,6 +37,8 @@ SILENT_SECONDS = 299.0
 the length of the shortest watch, or of several that ended early."""
 LIST_ATTEMPTS = 3
 """LISTs that are tried before another watch, when watches probably cannot help."""
+SHORTEST_RENEWAL_SECONDS = 5.0
+"""Seconds that a renewed watch lasts at least, so that its end says something."""
 
 
 class Phase(enum.Enum):
@@ -54,11 +59,12 @@ class Phase(enum.Enum):
 
 @define
 class WatchRecord:
-    """The record of one watch.
+    """The record of one watch, over all of its connections.
 
     Attributes:
         version: where it began.
         opened: when the server accepted it.
+        ends_at: when the server is to end it.
         heard: anything came, bookmarks included.
         confirmed_at: when the cache was last known to be up to date, if ever. Events right after the opening may be old
             ones, and do not count.
@@ -67,9 +73,14 @@ class WatchRecord:
 
     version: str
     opened: float
+    ends_at: float = math.inf
     heard: bool = False
     confirmed_at: float | None = None
     clean: bool = False
+
+    def seconds_left(self, now: float) -> float:
+        """Return the length to ask for in a renewal. The end stays: only then does a proxy hand out what it holds back."""
+        return max(SHORTEST_RENEWAL_SECONDS, self.ends_at - now)
 
 
 @define
@@ -135,7 +146,11 @@ class ReflectorState:
         lists_due: complete lists to try before the next watch, although there is a version.
         overdue: a list was due and has failed, and none has succeeded since. An open watch proves nothing then: a server
             that cannot read one object accepts watches on a cache that stands still.
+        watches_in_doubt: watches were open and brought nothing, and the LIST in their place has failed. To open another
+            one proves nothing then, until it brings something.
         failed_lists: LISTs that have failed in a row.
+        renewals: decides whether silent watches are renewed.
+        renewing: the watch that the next request continues.
     """
 
     name: str
@@ -149,7 +164,10 @@ class ReflectorState:
     page_size: int = field(factory=lambda: PAGE_SIZE, init=False)
     lists_due: int = field(default=0, init=False)
     overdue: bool = field(default=False, init=False)
+    watches_in_doubt: bool = field(default=False, init=False)
     failed_lists: int = field(default=0, init=False)
+    renewals: Renewals = field(factory=Renewals, init=False)
+    renewing: WatchRecord | None = field(default=None, init=False)
 
     # Whether watches work: failures since the cache was confirmed, and when that was or a LIST was last tried.
     _failures: int = field(default=0, init=False)
@@ -165,6 +183,7 @@ class ReflectorState:
     # Whether the server was restored.
     _sends_bookmarks: bool = field(default=False, init=False)
     _silent_seconds: float = field(default=0.0, init=False)
+    _ended_cleanly: bool = field(default=False, init=False)
 
     # ------------------------------------------------------------------ what comes next
 
@@ -172,6 +191,8 @@ class ReflectorState:
         """The next request."""
         if self.must_list:
             return Phase.STREAM if self.streams.usable else Phase.LIST
+        if self.renewing is not None:
+            return Phase.WATCH
         if self._watches_fail or (self._failures >= 2 and now - self._checked_at >= self.unconfirmed_seconds):
             return Phase.LIST  # never by a stream, which is a watch as well
         return Phase.CHECK_VERSION if self.silent else Phase.WATCH
@@ -208,12 +229,18 @@ class ReflectorState:
         """
         return self._sends_bookmarks and self._silent_seconds >= SILENT_SECONDS
 
+    @property
+    def trusts_open_watch(self) -> bool:
+        """True when a watch that is merely open counts as a sign of health."""
+        return not (self.overdue or self.watches_in_doubt)
+
     # ------------------------------------------------------------------ reports of the reflector
 
     def request_list(self, attempts: int) -> None:
         """Have the newest state listed before the next watch, if one of so many attempts succeeds."""
         self.require_latest = True
         self.lists_due = max(self.lists_due, attempts)
+        self.renewing = None
 
     def advance(self, version: str) -> None:
         """Note the version up to which the store is complete; an empty one is ignored (kubernetes-client/python#819)."""
@@ -244,21 +271,38 @@ class ReflectorState:
         self._silent_seconds = 0.0
         self._confirmed(now)
 
-    def on_version(self, theirs: str, now: float) -> None:
-        """Compare the server's newest version. If it is lower than ours, the server was restored from a backup."""
+    def on_version(self, theirs: str, now: float) -> bool:
+        """Compare the server's newest version. If it is lower than ours, the server was restored from a backup.
+
+        Returns True if the cache is confirmed. The version alone cannot do that: it only lets the clean end of a silent
+        watch count.
+        """
         self._silent_seconds = 0.0
         if is_older(theirs, self.version):
             _log.warning("%s: the server's version went back from %s to %s", self.name, self.version, theirs)
             self._forget_version()
-        else:
+            return False
+        if self._ended_cleanly:
             self._confirmed(now)
+        return self._ended_cleanly
 
-    def on_watch_end(self, watch: WatchRecord, now: float) -> None:
-        """Note the end of a watch that was open. If it was an error, `on_error` follows."""
+    def on_watch_opened(self, seconds: float, now: float) -> WatchRecord:
+        """Note that the server accepted a watch of that length. Returns a new record, or that of the watch it continues."""
+        watch, self.renewing = self.renewing, None
+        return watch or WatchRecord(self.version, now, ends_at=now + seconds)
+
+    def on_renewal(self, watch: WatchRecord) -> None:
+        """Note that the connection of a watch was given up for its silence."""
+        self.renewing = watch
+        self.renewals.on_renewal(self.version)
+
+    def on_watch_end(self, watch: WatchRecord, now: float) -> bool:
+        """Note the end of a watch that was open. Returns True if that confirms the cache. After an error, `on_error` follows."""
         lasted = now - watch.opened
         self._silent_seconds = 0.0 if watch.heard else self._silent_seconds + lasted
-        long = watch.clean and lasted >= SHORT_WATCH_SECONDS
-        if long and not self.silent:
+        long = self._ended_cleanly = watch.clean and lasted >= SHORT_WATCH_SECONDS
+        confirms = long and not self.silent
+        if confirms:
             watch.confirmed_at = now  # the server had nothing more to say
         if watch.confirmed_at is not None:
             self._failed_watches = 0
@@ -271,6 +315,11 @@ class ReflectorState:
             self._failed_watches += 1
             self._watches_fail = self._failed_watches in {FAILED_WATCHES, 2 * FAILED_WATCHES}
             self.require_latest |= self._failed_watches == 2 * FAILED_WATCHES
+        if watch.clean:
+            self.renewals.on_clean_end(watch.ends_at, now)
+        else:
+            self.renewals.on_broken_end(watch.ends_at, now, first=self._failed_watches <= 1)
+        return confirms
 
     def on_healthy(self) -> None:
         """Note that a watch has lasted long enough to prove the server healthy."""
@@ -279,6 +328,8 @@ class ReflectorState:
 
     def on_error(self, phase: Phase, error: Exception, now: float) -> bool:
         """Note that a request failed. Returns True if the next one may follow without a delay."""
+        if phase is Phase.WATCH:
+            self._on_watch_error(error, now)
         status = error.status if isinstance(error, ApiError) else 0
         self._failures += status != 401  # a LIST would get 401 as well, with the same credentials
         if phase is not Phase.WATCH and (self.must_list or is_storage_error(error)):
@@ -295,8 +346,6 @@ class ReflectorState:
                     return True
             case Phase.CHECK_VERSION:  # watch on: the account may be allowed to watch but not to list
                 self._silent_seconds = 0.0
-            case Phase.WATCH if _lost_event(error):
-                self._on_lost_event()
         if isinstance(error, ApiError) and (error.expired or error.version_too_large):
             # Without a delay only the first time: a LIST and a 410 can follow each other for ever.
             self._forget_version()
@@ -315,11 +364,21 @@ class ReflectorState:
     def _confirmed(self, now: float) -> None:
         self._failures = 0
         self._checked_at = now
+        self.watches_in_doubt = False
 
     def _forget_version(self) -> None:
         """Ask for a new list, since the server does not know our version; until then the store stays as it is."""
         self.version = ""
         self.require_latest = True
+
+    def _on_watch_error(self, error: Exception, now: float) -> None:
+        if self.renewing is not None:  # it could not be opened again
+            self.on_watch_end(self.renewing, now)
+            self.renewing = None
+        forgotten = isinstance(error, ApiError) and error.expired and not self._sends_bookmarks
+        self.renewals.on_error(self.version if forgotten else None, now)
+        if _lost_event(error):
+            self._on_lost_event()
 
     def _on_lost_event(self) -> None:
         """Ask for a list, since an event was lost, and another watch from the same version would lose it again. If a
@@ -341,6 +400,7 @@ class ReflectorState:
     def _on_failed_list(self, now: float) -> None:
         self._checked_at = now
         self._watches_fail = False
+        self.watches_in_doubt = self._failed_watches >= 2
         self.lists_due = max(0, self.lists_due - 1)
         self.failed_lists += 1
         self._failed_pages = self._failed_pages + 1 if self._pages else 0

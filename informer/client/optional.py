@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from typing import Any
 
-from attrs import evolve
+from attrs import Factory, define, evolve
 
 from informer.client.discovery import document
 from informer.client.http.single_request import request
@@ -19,12 +20,26 @@ from informer.core.problems import excerpt
 from informer.core.resource import Resource
 from informer.health.status import NOT_INSTALLED
 from informer.listerwatcher import timeouts
-from informer.listerwatcher.protocol import Bookmark, Event, ListOptions, OnItem, Page, WatchOptions
+from informer.listerwatcher.protocol import (
+    Bookmark,
+    Deleted,
+    Event,
+    Item,
+    Items,
+    ListOptions,
+    OnItem,
+    Page,
+    WatchOptions,
+    Withheld,
+)
 
 _log = logging.getLogger("informer.api")
 
 POLL_SECONDS = 15.0
 """Seconds between two requests for a kind that is not installed."""
+AGREEMENT_SECONDS = 600.0
+AGREEMENT_ANSWERS = 10
+"""For so long, and so often in a row, servers must lack the kind before objects that were never deleted count as gone."""
 
 
 class OptionalListerWatcher:
@@ -32,6 +47,9 @@ class OptionalListerWatcher:
 
     A watch from that version polls, and expires once the kind is there; a real watch expires once it is gone. The
     reflector lists again in both cases, and needs to know nothing of this.
+
+    The objects of a CRD are deleted before it goes. If some are left, the answer more likely comes from the older of two
+    API servers (kubernetes#98548). That is an error at first, so the reflector keeps them and tries other connections.
     """
 
     def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
@@ -42,20 +60,33 @@ class OptionalListerWatcher:
         self._source = source
         self._api = api
         self._installed: bool | None = None
+        self._present = _Keys()
+        self._denied_at: builtins.list[float] = []
 
     async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
         """As in `ApiListerWatcher`."""
         if options.resource_version == NOT_INSTALLED:
             options = evolve(options, resource_version="")
+        items: Items[KubeObject] = []
+        hand_on = items.append if on_item is None else on_item
+
+        def add(item: Item[KubeObject] | Withheld) -> None:
+            self._present.add(item.key)
+            hand_on(item)
+
+        if not options.continue_token:
+            self._present.begin_list()
         try:
-            page = await self._source.list(options, on_item=on_item)
+            page = await self._source.list(options, on_item=add)
         except ApiError as error:
             if options.continue_token:  # an empty last page would publish half a list
                 raise
             await self._require_not_installed(error)
             return Page([], NOT_INSTALLED)
         self._found()
-        return page
+        if not page.continue_token:
+            self._present.end_list()
+        return evolve(page, items=items)
 
     @asynccontextmanager
     async def watch(self, options: WatchOptions, /) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
@@ -72,9 +103,23 @@ class OptionalListerWatcher:
                         raise ApiError(f"{self.resource} was uninstalled", status=410) from None
                 else:
                     self._found()
-                    yield events
+                    yield await stack.enter_async_context(aclosing(self._follow(events, options)))
                     return
             yield await stack.enter_async_context(aclosing(self._poll(options)))
+
+    async def _follow(
+        self, events: AsyncIterator[Event[KubeObject]], options: WatchOptions
+    ) -> AsyncGenerator[Event[KubeObject], None]:
+        if options.send_initial_events:
+            self._present.begin_list()
+        async for event in events:
+            if isinstance(event, Deleted):
+                self._present.discard(event.key)
+            elif not isinstance(event, Bookmark):
+                self._present.add(event.key)
+            elif event.initial_events_end and options.send_initial_events:
+                self._present.end_list()
+            yield event
 
     async def _poll(self, options: WatchOptions) -> AsyncGenerator[Event[KubeObject], None]:
         if options.send_initial_events:
@@ -93,6 +138,7 @@ class OptionalListerWatcher:
         if self._installed is False:
             _log.info("%s is installed now", self.resource)
         self._installed = True
+        self._denied_at.clear()
 
     async def _require_not_installed(self, error: ApiError) -> None:
         """Raise unless the error means that the kind is not installed.
@@ -109,14 +155,53 @@ class OptionalListerWatcher:
         except ApiError as cause:
             raise ApiError(f"{error}; the server cannot say if the kind is installed: {cause}") from None
         if self.resource.version in versions:
+            self._denied_at.clear()
             raise ApiError(f"{error}, although the server's discovery has the kind")
         others = f"the server has it only as {excerpt(', '.join(versions))}"
         if versions and self._installed:  # its objects are still there
             raise ApiError(f"{self.resource} is no longer served; {others}", status=404, reason=error.reason)
+        if self._present.keys:
+            self._require_agreement(error)
         level = logging.WARNING if versions else logging.INFO
         text = "%s is not installed%s; its informer is empty until it is"
         _log.log(level, text, self.resource, f" ({others})" if versions else "")
         self._installed = False
+        self._present = _Keys()
+
+    def _require_agreement(self, error: ApiError) -> None:
+        """Raise until the kind has been missing for long. Without a status: after a 404 the reflector would need a list."""
+        times = self._denied_at
+        times.append(asyncio.get_running_loop().time())
+        if len(times) < AGREEMENT_ANSWERS or times[-1] - times[0] < AGREEMENT_SECONDS:
+            raise ApiError(
+                f"{error}; this API server lacks the kind, but another may have it. Its objects stay in the cache unless"
+                f" every answer for {AGREEMENT_SECONDS / 60:g} minutes says the same"
+            )
+
+
+@define
+class _Keys:
+    """The keys of the objects that were handed on and are not known to be gone."""
+
+    keys: set[str] = Factory(set)
+    _listed: set[str] | None = None
+
+    def begin_list(self) -> None:
+        self._listed = set()
+
+    def end_list(self) -> None:
+        if self._listed is not None:
+            self.keys, self._listed = self._listed, None
+
+    def add(self, key: str) -> None:
+        self.keys.add(key)
+        if self._listed is not None:
+            self._listed.add(key)
+
+    def discard(self, key: str) -> None:
+        self.keys.discard(key)
+        if self._listed is not None:
+            self._listed.discard(key)
 
 
 async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:

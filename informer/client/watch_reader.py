@@ -53,7 +53,7 @@ class WatchReader:
         selection = self._selection if self._selection.restricts else None
         shard, batching, time_slice = self._selection.shard, Batching(self._response), TimeSlice()
         clock = asyncio.get_running_loop().time
-        while await lines.more():
+        while await lines.more(on_activity):
             before, arrived, handed_on = lines.delivered, clock(), False
             for data, start, end in lines:
                 if shard is not None and not shard.may_have(metadata.read_uid_fast(data, start, end)):

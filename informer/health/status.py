@@ -107,13 +107,14 @@ class ConnectionStatus:
         self.last_contact = self.clock()
         self._opened = int(by_open_watch)
 
-    def watch_opened(self) -> None:
+    def watch_opened(self, *, renewed: bool = False) -> None:
         """Note that the server accepted a watch. It counts as contact twice after the cache was confirmed: a server
-        that accepts connections and sends nothing would otherwise pass for live for ever.
+        that accepts connections and sends nothing would otherwise pass for live for ever. The renewals of the first watch
+        count too, since they may delay its end a little.
         """
         self.failing = False
-        self._opened += 1
-        if self._opened <= 2:
+        self._opened += not renewed
+        if self._opened <= (1 if renewed else 2):
             self.last_contact = self.clock()
 
     def failed(self, error: BaseException) -> None:

@@ -79,7 +79,7 @@ class Pager(Generic[T]):
             nonlocal active
             active = True
 
-        with activity.reported_to(on_activity):
+        with activity.reported_to(activity.Listener(on_activity)):
             page = await list_each(self._source, options, add)
         self._empty += first_key is None and not active
         self._require_progress(page.continue_token, first_key)

@@ -2,7 +2,7 @@
 
     request          first byte   end                        silence
     page of a LIST   REQUEST      REQUEST
-    WATCH            REQUEST      its length + WATCH_GRACE   MISSED_BOOKMARKS
+    WATCH            REQUEST      its length + WATCH_GRACE   `watch_silence`, or MISSED_BOOKMARKS
     streaming list   REQUEST      as a WATCH                 `stream_silence`, until it is complete
     an Event         EVENT        EVENT
     any other        ONE_OBJECT   ONE_OBJECT
@@ -21,6 +21,12 @@ WATCH = 300.0
 """The default of `watch_timeout`: the server is asked to end each watch after this to twice as long."""
 WATCH_GRACE = 30.0
 """A watch may last this much longer than was asked for before it counts as dead."""
+WATCH_OVERDUE = 15.0
+"""A silent watch that has not ended this long after it was due gets a new connection, once, before it counts as dead."""
+WATCH_SILENCE = 75.0
+"""A watch that is silent for this long gets a new connection. Servers that send bookmarks do so every minute."""
+RENEWALS_PER_SECOND = 5
+"""How many silent watches of one client get a new connection in a second, on average at most."""
 MISSED_BOOKMARKS = 3
 """So many bookmarks at a steady pace are needed before any can be missed, and so many missed in a row end the watch."""
 ONE_OBJECT = 30.0
@@ -34,6 +40,14 @@ ERROR_BODY = 5.0
 def stream_silence(initial_list: str, request_timeout: float) -> float:
     """Return the silence after which a streaming list will never be marked complete: by default 60 s, or 10 s for `auto`."""
     return max(request_timeout, REQUEST) / (12 if initial_list == "auto" else 2)
+
+
+def watch_silence(other_watches: int) -> float:
+    """Return the silence after which a watch gets a new connection.
+
+    It grows with the number of the client's watches. That bounds the rate, and spreads those that were opened together.
+    """
+    return WATCH_SILENCE + other_watches / RENEWALS_PER_SECOND
 
 
 def longest_watch(watch_timeout: float) -> float:

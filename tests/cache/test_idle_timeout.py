@@ -7,7 +7,7 @@ import math
 
 import pytest
 
-from informer.cache.idle_timeout import IdleTimeout
+from informer.cache.idle_timeout import Cutoff, IdleTimeout
 
 
 async def _watch(
@@ -47,19 +47,18 @@ async def test_pace(bookmarks: list[float], events: list[float], ends: float | N
     """When three bookmarks came at a steady pace, missing three should end it; otherwise any silence is allowed."""
     lived, idle = await _watch(bookmarks, events)
     assert lived == pytest.approx(2000 if ends is None else ends)
-    assert idle.expired == (ends is not None)
-    assert not idle.interrupted
+    assert idle.cutoff is (None if ends is None else Cutoff.DEAD)
 
 
 async def test_late_bookmarks_do_not_end_it() -> None:
     """When two bookmarks are missing and the third comes, it should go on."""
     lived, idle = await _watch([60, 120, 180, 360, 540, 700], until=800)
     assert lived == pytest.approx(800)
-    assert not idle.expired
+    assert idle.cutoff is None
 
 
 async def test_allow() -> None:
-    """When a limit is set from outside, silence should be measured from what was heard last, and None should lift it."""
+    """When a limit is set from outside, silence should be measured from what was heard last, and infinity should lift it."""
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -68,12 +67,12 @@ async def test_allow() -> None:
         idle.last_heard = asyncio.get_running_loop().time()
         await asyncio.sleep(500)
     assert loop.time() - begin == 110
-    assert (idle.expired, idle.limit) == (True, 60)
+    assert (idle.cutoff, idle.limit) == (Cutoff.DEAD, 60)
     async with IdleTimeout() as idle:
         idle.allow(60)
-        idle.allow(None)
+        idle.allow(math.inf)
         await asyncio.sleep(500)
-    assert not idle.expired
+    assert idle.cutoff is None
 
 
 async def test_interrupt() -> None:
@@ -85,7 +84,7 @@ async def test_interrupt() -> None:
         loop.call_later(5, idle.interrupt)
         await asyncio.sleep(500)
     assert loop.time() - begin == 5
-    assert (idle.interrupted, idle.expired) == (True, False)
+    assert idle.cutoff is Cutoff.INTERRUPTED
 
 
 async def test_interrupt_at_a_set_time() -> None:
@@ -96,12 +95,12 @@ async def test_interrupt_at_a_set_time() -> None:
         idle.interrupt_at(begin + 5)
         idle.interrupt_at(begin + 10)
         await asyncio.sleep(500)
-    assert (idle.interrupted, loop.time() - begin) == (True, 10)
+    assert (idle.cutoff, loop.time() - begin) == (Cutoff.INTERRUPTED, 10)
     async with IdleTimeout() as idle:
         idle.interrupt_at(loop.time() + 5)
         idle.interrupt_at(math.inf)
         await asyncio.sleep(10)
-    assert not idle.interrupted
+    assert idle.cutoff is None
 
 
 async def test_errors_pass() -> None:
@@ -137,4 +136,4 @@ async def test_no_timer_is_left() -> None:
     async with IdleTimeout() as idle:
         idle.allow(10)
     await asyncio.sleep(100)
-    assert not idle.expired
+    assert idle.cutoff is None

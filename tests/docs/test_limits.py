@@ -15,8 +15,6 @@ from informer import (
     InformerOptions,
     Quarantine,
     SharedInformer,
-    timeouts,
-    waiting,
 )
 from informer.cache import backoff, reflector_state
 from informer.client.http import batching, body
@@ -24,6 +22,8 @@ from informer.codec import raw_json
 from informer.controller import Backoff, LeaderElector, Manager
 from informer.controller.writes import history
 from informer.degraded import quarantine_log
+from informer.informers import waiting
+from informer.listerwatcher import timeouts
 from informer.testing import FakeListerWatcher, run
 from tests.docs.pages import page, tables
 from tests.support import PODS
@@ -80,8 +80,10 @@ EXPECTED: dict[str, dict[str, str]] = {
         "silence in a streaming list, before a LIST replaces it": "{:g} s; with `auto` {:g} s".format(
             *(timeouts.stream_silence(way, OPTIONS.request_timeout) for way in ("stream", "auto"))
         ),
-        "silence in a WATCH": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, if they came at a steady pace; "
-        f"else until {timeouts.WATCH_GRACE:g} s after its end was due",
+        "silence in a WATCH, before it gets a new connection": f"{timeouts.WATCH_SILENCE:g} s, and "
+        f"{1 / timeouts.RENEWALS_PER_SECOND:g} s for each other watch of the client",
+        "silence in a WATCH, before it is an error": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, if they came at a "
+        f"steady pace; else about {timeouts.WATCH_OVERDUE + reflector_state.SHORTEST_RENEWAL_SECONDS + timeouts.WATCH_GRACE:g} s after its end was due",
         "reading or writing one object": f"{timeouts.ONE_OBJECT:g} s; an Event {timeouts.EVENT:g} s",
         "length of a WATCH": f"{OPTIONS.watch_timeout:g} to {2 * OPTIONS.watch_timeout:g} s, at random",
         "all objects are listed again": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
@@ -95,6 +97,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "`wait_for_sync` gives up": f"after {waiting._MAX_REFUSALS} refusals in a row "
         f"({', '.join(map(str, sorted(waiting._REFUSALS)))}; without a timeout 404, too)",
     },
+    "Dead connections": {f"{count:,}": f"{timeouts.watch_silence(count - 1):.0f} s" for count in (1, 60, 1000)},
     "Handlers": {
         "changes that wait for a handler, before they are merged by key": f"{OPTIONS.max_backlog}",
         "resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",

@@ -28,15 +28,18 @@ async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World
 
 
 async def test_f14_a_watch_that_lived_and_brought_nothing_is_no_reason_to_list(world: World) -> None:
+    """This server ignores `timeoutSeconds`, which takes one failure to learn."""
     world.on_list(L("40", [W("a", "1")]))
     world.on_watch([Wait(300)], times=None)
-    async with world.follow():
-        await world.until(3000)
+    async with world.follow() as follower:
+        for seconds in range(1000, 3000, 100):
+            await world.until(seconds)
+            assert follower.informer.health.state == "live"
         asked = world.asked()
         assert asked[0] == "LIST rv= limit=500"
         assert set(asked[1:]) == {"WATCH rv=40"}
-        assert 9 <= len(asked) - 1 <= 11
-        assert not world.log.at(30)
+        assert 6 <= sum(time > 1000 for time in world.times("watch")) <= 7
+        assert ["answers again" in one.getMessage() for one in world.log.at(30)] == [False, True]
 
 
 async def test_f14_the_probe_for_a_restored_server_is_no_relist(world: World) -> None:
@@ -48,8 +51,7 @@ async def test_f14_the_probe_for_a_restored_server_is_no_relist(world: World) ->
         world.server.watch_rules.bookmark_period = None
         world.server.end_watches()
         await world.until(1000)
-        asked = world.asked()
-        assert asked[:3] == ["LIST rv= limit=500", *[f"WATCH rv={version}"] * 2]
-        assert asked[3] == "LIST rv= limit=1"
-        assert asked[4] == f"WATCH rv={version}"
+        asked = [one for one, _ in itertools.groupby(world.asked())]
+        assert asked[:4] == ["LIST rv= limit=500", f"WATCH rv={version}", "LIST rv= limit=1", f"WATCH rv={version}"]
+        assert world.times("list")[1] >= 120 + 299
         assert follower.calls == ["add a"]

@@ -16,7 +16,6 @@ from informer.testing.faults import End, Script
 
 from .world import CHECKS, WIDGETS, L, W, World, decode_widget, to_bytes
 
-GRACE = 30.0
 HALF = to_bytes(L("50", [W("a", "1"), W("b", "2")]))[:150]
 
 
@@ -29,32 +28,33 @@ async def test_f17_a_a_watch_that_falls_silent_is_given_up_in_time(world: World)
         await world.until(1)
         assert follower.store == ["a", "b"]
         server.create(WIDGETS, W("c", ""))
-        (watch,) = server.watches()
-        deadline = float(watch.query["timeoutSeconds"]) + GRACE
         opened = world.times("watch")[0]
 
-        await world.until(opened + deadline - 2)
+        await world.until(opened + 73)
         assert follower.store == ["a", "b"]
-        assert server.open_connections == 1
         # How old the cache is can be told at any time.
-        assert follower.informer.health.seconds_since_contact == pytest.approx(deadline - 2, abs=2)
-        await world.until(opened + deadline + 0.7)
-        health = follower.informer.health
-        assert health.state == "failing"
-        assert health.synced
-        assert health.last_error is not None
-        assert "dead" in health.last_error
-        assert server.open_connections == 0  # the server has seen the end
-        assert len(world.times("watch")) == 1
+        assert follower.informer.health.seconds_since_contact == pytest.approx(73, abs=2)
 
-        await world.until(opened + deadline + 5)
+        await world.until(opened + 77)
         assert follower.store == ["a", "b", "c"]
         assert follower.calls == ["add a", "add b", "add c"]
         assert follower.informer.health.state == "live"
+        assert server.open_connections == 1  # the server has seen the end of the other
         seen_last = server.get(WIDGETS, "b", namespace="team-a")["metadata"]["resourceVersion"]
         assert world.asked()[1:] == [world.asked()[1], f"WATCH rv={seen_last}"]
-        assert world.times("watch")[1] - opened - deadline >= 0.8
-        assert ["answers again" in one.getMessage() for one in world.log.at(logging.WARNING)] == [False, True]
+        assert not world.log.at(logging.WARNING)
+
+
+async def test_f17_a_a_watch_that_never_ends_is_an_error(world: World) -> None:
+    server = world.server
+    server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL), times=None)
+    async with world.follow() as follower:
+        await world.until(1)
+        due = world.times("watch")[0] + float(server.watches()[0].query["timeoutSeconds"])
+        await world.until(due + 45)
+        assert follower.informer.health.last_error is None
+        await world.until(due + 57)  # 15 s overdue, then a last connection of 5 s, and 30 s of grace
+        assert "dead" in str(follower.informer.health.last_error)
 
 
 async def test_f17_a_watches_may_be_shorter(world: World) -> None:
@@ -69,6 +69,7 @@ async def test_f17_a_watches_may_be_shorter(world: World) -> None:
 
 
 async def test_f17_the_time_limit_of_watches_is_minutes_and_random(world: World) -> None:
+    world.server.watch_rules.bookmark_period = 60
     async with world.follow():
         await world.until(7200)
         limits = [int(one.query["timeoutSeconds"]) for one in world.server.watches()]
@@ -145,7 +146,7 @@ SILENCES: dict[str, tuple[Callable[[World], object], int]] = {
     "b, list": (lambda world: world.on_list(faults.NoAnswer()), 0),
     "c": (lambda world: world.on_list(Script(HALF, End.STALL)), 0),
     # The refusal was read to its end, so its connection waits in the client's pool for the next request.
-    "in backoff": (lambda world: world.on_list(faults.status_answer(500, "InternalError", "no"), times=None), 1),
+    "in backoff": (lambda world: world.on_list(faults.status_answer(500, "InternalError", "no", retry_after=60)), 1),
 }
 
 
@@ -162,7 +163,7 @@ async def test_f17_cancelling_is_prompt_and_leaves_no_socket(
                 await asyncio.Event().wait()
 
         task = asyncio.create_task(follow())
-        await world.until(20)
+        await world.until(10)
         assert world.server.open_connections == 1
         begin = world.now
         task.cancel()

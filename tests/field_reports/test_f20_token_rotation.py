@@ -67,7 +67,7 @@ def assert_no_token_in(caplog: pytest.LogCaptureFixture) -> None:
         assert not any(token in said for token in (T1, T2, T3))
 
 
-@pytest.mark.parametrize("age", [30, 90], ids=["within a minute", "after a minute"])
+@pytest.mark.parametrize("age", [30, 70], ids=["within a minute", "after a minute"])
 async def test_f20_the_next_watch_goes_on_with_the_new_token(
     world: World, file: TokenFile, age: float, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -200,9 +200,9 @@ async def test_an_open_client_keeps_no_cache(server: FakeApiServer) -> None:
 
     async def run(api: Any) -> weakref.ref[Value]:
         async with InformerFactory(api) as factory:
-            informer = factory.informer(WIDGETS, decode=lambda _: Value())
+            informer = factory.informer(WIDGETS, decode=lambda _: Value(), optional=True)
             await asyncio.sleep(5)
-            server.faults.add(match("watch"), faults.status_answer(503, "ServiceUnavailable", "later"), times=None)
+            server.faults.add(match("watch"), faults.status_answer(404, "NotFound", "ask discovery"), times=None)
             informer.reconnect(silent_for=1)
             await asyncio.sleep(5)
             return weakref.ref(informer.lister.list()[0])

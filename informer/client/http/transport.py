@@ -225,7 +225,8 @@ def _keep_alive(response: Any) -> None:
         return
     with suppress(OSError):  # the connection may be gone already, or be no TCP
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 3)):
+        idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+        for name, value in ((idle, 30), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 3)):
             if hasattr(socket, name):  # not every platform has all three
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 

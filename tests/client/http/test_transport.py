@@ -227,6 +227,18 @@ async def test_keepalive(server: FakeApiServer) -> None:
         assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 30
 
 
+async def test_keepalive_on_macos(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the platform has another name for the idle time, it should be set all the same."""
+    option = socket.TCP_KEEPIDLE
+    monkeypatch.delattr(socket, "TCP_KEEPIDLE")
+    monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)
+    async with (
+        server.api_client() as api,
+        transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
+    ):
+        assert response.connection.transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, option) == 30
+
+
 async def test_deadline(server: FakeApiServer) -> None:
     """When the deadline of a stream is over, whoever reads should get an error and the server should see the end."""
     server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))

@@ -1,0 +1,276 @@
+"""Connections that die in silence, and API servers behind a balancer that disagree."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import random
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from yarl import URL
+
+from informer import InformerFactory, InformerOptions, KubeObject, SharedInformer
+from informer.client.http.single_request import request
+from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
+from informer.testing.faults import Exchange, Proceed
+from tests.balancer import Balancer, balancer
+from tests.clients import CLIENTS, open_client
+from tests.support import CLUSTERS, WIDGETS
+
+MOMENTS = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "12"))
+FAILURE = faults.status_answer(500, "InternalError", "no")
+
+
+@pytest.fixture(autouse=True)
+def _same_jitter() -> None:
+    random.seed(39)
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([WIDGETS], bookmark_period=None) as server:
+        create(server, "first")
+        yield server
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def create(server: FakeApiServer, name: str) -> None:
+    server.create(WIDGETS, {"metadata": {"name": name, "namespace": "a"}})
+
+
+async def seconds_until_seen(server: FakeApiServer, informer: SharedInformer[KubeObject], name: str) -> float:
+    create(server, name)
+    began = now()
+    await informer.wait_until(f"a/{name}", bool, timeout=2000)
+    return now() - began
+
+
+@asynccontextmanager
+async def following(
+    url: str, package: str = "kubernetes_asyncio", options: InformerOptions | None = None, **scope: Any
+) -> AsyncIterator[SharedInformer[KubeObject]]:
+    async with open_client(package, url) as api, InformerFactory(api, options=options or InformerOptions()) as factory:
+        informer = factory.informer(WIDGETS, **scope)
+        await informer.wait_for_sync(timeout=10)
+        await asyncio.sleep(1)
+        yield informer
+
+
+def port_of(server: FakeApiServer) -> int:
+    return URL(server.url).port
+
+
+def url_of(front: Balancer) -> str:
+    return f"http://127.0.0.1:{front.port}"
+
+
+# ---------------------------------------------------------------------- a healthy server with nothing to say
+
+
+@pytest.mark.ticking_too
+@pytest.mark.parametrize("watch_timeout", [10, 300])
+async def test_a_quiet_server(server: FakeApiServer, watch_timeout: float) -> None:
+    """When a healthy server has nothing to say, the informer should stay live, and list no more."""
+    told: list[object] = []
+    options = InformerOptions(watch_timeout=watch_timeout, on_unhealthy=told.append, unhealthy_after=2 * watch_timeout)
+    async with following(server.url, options=options) as informer:
+        for _ in range(20):
+            await asyncio.sleep(watch_timeout / 3)
+            assert (informer.health.state, informer.health.last_error) == ("live", None)
+    assert (len(server.lists()), told) == (1, [])
+
+
+async def test_no_renewal_without_need(server: FakeApiServer) -> None:
+    """When bookmarks come, or the source has no connection, a watch should be left alone."""
+    server.watch_rules.bookmark_period = 60
+    in_memory = FakeListerWatcher(WIDGETS)
+    async with following(server.url), SharedInformer(in_memory):
+        await asyncio.sleep(295)
+        assert len(server.watches()) == in_memory.count("watch") == 1
+
+
+async def test_a_slow_line_is_no_silence(server: FakeApiServer) -> None:
+    """When one event takes minutes to arrive, its connection should be kept."""
+    server.faults.add(match("watch"), faults.Drip(bytes_per_second=2, chunk=40), times=None)
+    async with following(server.url) as informer:
+        assert await seconds_until_seen(server, informer, "slow") > 100
+        assert len(server.watches()) == 1
+
+
+@pytest.mark.parametrize("compaction", [60, 300])
+async def test_a_server_that_forgets_versions(server: FakeApiServer, compaction: int) -> None:
+    """When a server without bookmarks forgets old versions, renewals should not lead to a list each."""
+    server.add_resource(CLUSTERS)
+    unrenewed = FakeListerWatcher(WIDGETS, cluster=server)
+    async with following(server.url) as informer, SharedInformer(unrenewed):
+        for number in range(7200 // compaction):
+            await asyncio.sleep(compaction)
+            server.create(CLUSTERS, {"metadata": {"name": f"c{number}"}})
+            server.compact()
+        assert informer.health.last_error is None
+    assert len(server.lists()) <= unrenewed.count("list") + 2  # the lengths of their watches are random
+
+
+# ---------------------------------------------------------------------- a dead connection
+
+
+@pytest.mark.ticking_too
+@pytest.mark.parametrize("bookmarks", [60, None])
+async def test_at_any_moment(server: FakeApiServer, bookmarks: float | None, caplog: pytest.LogCaptureFixture) -> None:
+    """When a connection dies at any moment of a watch, a change should arrive within 75 s, without an error or a list."""
+    server.watch_rules.bookmark_period = bookmarks
+    async with following(server.url) as informer:
+        for number in range(MOMENTS):
+            await asyncio.sleep(random.uniform(6, 400))
+            if number % 2:  # shortly before its end
+                last = server.watches()[-1]
+                await asyncio.sleep(last.time + int(last.query["timeoutSeconds"]) - random.uniform(1, 50) - now())
+            server.end_watches(end=End.STALL)
+            assert await seconds_until_seen(server, informer, f"w{number}") < 75.1
+    assert len(server.lists()) == 1
+    assert not [one for one in caplog.records if one.levelno >= logging.INFO]
+
+
+async def test_the_version_has_expired_meanwhile(server: FakeApiServer) -> None:
+    """When a busy server has forgotten the version of a dead connection, a list should follow at once, each time."""
+    server.watch_rules.bookmark_period = 60
+    async with following(server.url) as informer:
+        await asyncio.sleep(60)
+        for name in "abc":
+            server.end_watches(end=End.STALL)
+            create(server, name)
+            server.compact()
+            await informer.wait_until(f"a/{name}", bool, timeout=77)
+            await asyncio.sleep(1)
+
+
+async def test_many_watches(server: FakeApiServer) -> None:
+    """When 60 connections die together, all should be replaced within 90 s, a few in each second."""
+    async with following(server.url, namespace=[f"n{number}" for number in range(60)]):
+        server.end_watches(end=End.STALL)
+        await asyncio.sleep(89)
+        renewals = server.watches()[60:]
+        assert len({one.namespace for one in renewals}) == len(renewals) == 60
+        assert max(Counter(int(one.time) for one in renewals).values()) <= 6
+
+
+async def test_a_proxy_that_holds_events_back(server: FakeApiServer) -> None:
+    """When a proxy hands out a watch only at its end, changes should arrive by then, without a list."""
+
+    async def hold_back(exchange: Exchange, proceed: Proceed) -> None:
+        end, held = now() + int(exchange.request.query["timeoutSeconds"]), bytearray()
+
+        async def hold(data: bytes, send: Any) -> None:
+            held.extend(data)
+            if now() >= end - 2.5:  # the last bookmark
+                await send(bytes(held))
+
+        exchange.filters.append(hold)
+        await proceed()
+
+    server.watch_rules.bookmark_period = 60
+    server.faults.add(match("watch"), hold_back, times=None)
+    async with following(server.url) as informer:
+        for name in "abc":
+            assert await seconds_until_seen(server, informer, name) <= 605
+    assert len(server.lists()) == 1
+
+
+# ---------------------------------------------------------------------- watches that open, and bring nothing
+
+
+@pytest.mark.ticking_too
+@pytest.mark.parametrize("cure", ["list", "watch"])
+async def test_watches_that_only_open(server: FakeApiServer, cure: str) -> None:
+    """When watches open and break, and the lists in their place fail, it should not be live until either works."""
+    server.watch_rules.bookmark_period = 60
+    async with following(server.url) as informer:
+        await asyncio.sleep(70)
+        watches = server.faults.add(match("watch"), faults.Script(faults.Wait(40), End.RESET), times=None)
+        whole_lists = match("list", when=lambda one: one.query.get("limit") != "1")
+        lists = server.faults.add(whole_lists, FAILURE, times=2 if cure == "list" else None)
+        server.end_watches(end=End.RESET)
+        create(server, "new")
+        await server.wait_until(lambda: lists.hits == 1, timeout=200)
+        for seconds in range(0, 1000, 10):
+            await asyncio.sleep(10)
+            assert (informer.health.state == "live") <= ("a/new" in informer.lister)
+            if cure == "watch" and seconds == 700:
+                server.faults.remove(watches)
+        assert "a/new" in informer.lister
+        await server.wait_until(lambda: informer.health.state == "live", timeout=100)
+
+
+# ---------------------------------------------------------------------- two servers
+
+
+@pytest.mark.parametrize("package", CLIENTS)
+@pytest.mark.parametrize("watch_timeout", [10, 300])
+async def test_one_server_has_lost_etcd(server: FakeApiServer, package: str, watch_timeout: float) -> None:
+    """When one of two servers stands still and goes on serving watches, the next watch should reach the other."""
+    async with FakeApiServer([WIDGETS], bookmark_period=None) as frozen:
+        create(frozen, "first")
+        async with (
+            balancer(port_of(frozen), port_of(server)) as front,
+            following(url_of(front), package, InformerOptions(watch_timeout=watch_timeout)) as informer,
+        ):
+            assert frozen.open_watches() == 1
+            assert await seconds_until_seen(server, informer, "new") <= min(75, 2 * watch_timeout)
+
+
+@pytest.mark.parametrize("initial_list", ["list", "stream"])
+@pytest.mark.parametrize("relist", [False, True])
+async def test_one_server_lacks_the_kind(server: FakeApiServer, initial_list: Any, relist: bool) -> None:
+    """When requests reach only an older server for minutes, no object of an optional kind should count as deleted."""
+    deleted: list[KubeObject] = []
+    async with (
+        FakeApiServer([CLUSTERS]) as older,
+        balancer(port_of(server)) as front,
+        following(url_of(front), options=InformerOptions(initial_list=initial_list), optional=True) as informer,
+    ):
+        informer.add_handler(on_delete=deleted.append)
+        for name in "ab":  # the two spells do not add up
+            front.ports = [port_of(older)]
+            await front.cut()
+            listed = asyncio.ensure_future(informer.relist() if relist else asyncio.sleep(0))
+            await asyncio.sleep(500)
+            assert "another may have it" in str(informer.health.last_error)
+            assert (informer.health.state, informer.health.installed) == ("failing", True)
+            front.ports = [port_of(server)]
+            assert await seconds_until_seen(server, informer, name) < 125  # an idle connection may lead there once more
+            await listed
+    assert (deleted, len(informer.lister)) == ([], 3)
+
+
+async def test_a_new_informer_meets_the_older_server(server: FakeApiServer) -> None:
+    """When the first answer says that the kind is not installed, later ones should come from the other server too."""
+    async with (
+        FakeApiServer([CLUSTERS]) as older,
+        balancer(port_of(older), port_of(server)) as front,
+        open_client("kubernetes_asyncio", url_of(front)) as api,
+        InformerFactory(api) as factory,
+    ):
+        informer = factory.informer(WIDGETS, optional=True)
+        for _ in range(8):  # other requests keep a connection open
+            await asyncio.sleep(5)
+            await request(api, "GET", "/version", timeout=5)
+        assert "a/first" in informer.lister
+
+
+async def test_an_uninstall_that_no_watch_saw(server: FakeApiServer) -> None:
+    """When every answer says for ten minutes that the kind is gone, its objects should count as deleted."""
+    async with following(server.url, optional=True) as informer:
+        with server.drop_events():
+            server.remove_resource(WIDGETS)
+        await asyncio.sleep(590)
+        assert len(informer.lister) == 1
+        await asyncio.sleep(80)
+        assert (informer.health.state, informer.health.installed, len(informer.lister)) == ("live", False, 0)
