@@ -55,9 +55,10 @@ class ConnectedClient(ApiClient):
             and kwargs.keys() == _OUR_ARGUMENTS
             and not kwargs["_request_timeout"]
         ):
-            return without_credentials(self._patch(args[0], kwargs))
-        call = super().call_api(*args, **kwargs)
-        return without_credentials(call) if inspect.isawaitable(call) else call
+            return without_credentials(lambda: self._patch(args[0], kwargs))
+        call: Any = super().call_api
+        # Made only once it is awaited: the coroutine of a task that is cancelled before it starts would cause a warning.
+        return call(*args, **kwargs) if kwargs.get("async_req") else without_credentials(lambda: call(*args, **kwargs))
 
     async def _patch(self, path: str, request: dict[str, Any]) -> Any:
         """Send a controller's write. Its values are plain already; to copy and quote them takes the client 130 calls."""
@@ -107,9 +108,9 @@ class Session:
     def __getattr__(self, name: str) -> Any:
         return getattr(object.__getattribute__(self, "_session"), name)
 
-    def with_own_connections(self, *, unlimited: bool = False) -> Session:
+    def with_own_connections(self) -> Session:
         """Return a new session with the same login."""
-        return Session(self._login, 0 if unlimited else self._max_connections)
+        return Session(self._login, self._max_connections)
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
         """Send a request. After an untrusted certificate or a 401 once more, if there is another authority or login by then."""

@@ -12,21 +12,16 @@ import json
 import os
 import shutil
 import subprocess
-import sys
-from contextlib import closing
+import threading
+from concurrent.futures import Future
 from datetime import datetime
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 
 from informer.client.connection.kubeconfig import Cluster, Fields, Plugin, User
 from informer.client.connection.tls import read_authority
 from informer.codec import kube_yaml
-
-if sys.platform == "win32":
-    from asyncio.windows_utils import Popen  # its pipes can be read by the event loop
-else:
-    from subprocess import Popen
 
 SECONDS = 60.0
 """How long a plugin may take."""
@@ -116,25 +111,9 @@ def _decode(output: bytes) -> _Answer:
         return msgspec.convert(kube_yaml.load(output, ("token",)), _Answer)
 
 
-class _Output(asyncio.Protocol):
-    """Collects what a plugin prints."""
-
-    def __init__(self) -> None:
-        self.content = bytearray()
-        self.finished = asyncio.Event()
-
-    def data_received(self, data: bytes) -> None:
-        self.content += data
-        if len(self.content) > _MAX_OUTPUT_BYTES:
-            self.finished.set()
-
-    def connection_lost(self, _error: Exception | None) -> None:
-        self.finished.set()
-
-
 async def _run(command: list[str], variables: dict[str, str], interactive: bool) -> tuple[int | None, bytes]:
     # Not the loop's own subprocesses: uvloop gives them a socket, on which /dev/stdout fails, and refuses two threads at once.
-    process = Popen(  # noqa: ASYNC220, S603 - asyncio does the same; the command is the user's own
+    process = subprocess.Popen(  # noqa: ASYNC220, S603 - asyncio does the same; the command is the user's own
         command,
         executable=shutil.which(command[0]),  # as in kubectl, our PATH comes before one in the plugin's `env`
         env=os.environ | variables,
@@ -142,17 +121,34 @@ async def _run(command: list[str], variables: dict[str, str], interactive: bool)
         stdout=subprocess.PIPE,
     )
     try:
-        pipe, output = await asyncio.get_running_loop().connect_read_pipe(_Output, process.stdout)
-        with closing(pipe):
-            await output.finished.wait()
-        if len(output.content) <= _MAX_OUTPUT_BYTES:
+        assert process.stdout is not None
+        output = await _read(process.stdout)
+        if len(output) <= _MAX_OUTPUT_BYTES:
             await _wait(process)
     finally:
         process.kill()  # if it still runs
         await _wait(process)
-    return process.returncode, bytes(output.content)
+    return process.returncode, output
 
 
-async def _wait(process: Popen[bytes]) -> None:
+def _read(pipe: IO[bytes]) -> asyncio.Future[bytes]:
+    """Read a pipe in a thread, and close it.
+
+    Not `connect_read_pipe`: uvloop closes the descriptor twice, and the second time it may be another thread's. Not an executor:
+    the program's exit would wait for a browser that the plugin has started.
+    """
+    output: Future[bytes] = Future()
+    output.set_running_or_notify_cancel()
+
+    def read() -> None:
+        with pipe:
+            content = pipe.read(_MAX_OUTPUT_BYTES + 1)
+        output.set_result(content)
+
+    threading.Thread(target=read, name="output of an exec plugin", daemon=True).start()
+    return asyncio.wrap_future(output)
+
+
+async def _wait(process: subprocess.Popen[bytes]) -> None:
     while process.poll() is None:  # noqa: ASYNC110 - its output has ended, so this is a matter of moments
         await asyncio.sleep(0.005)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import copy
 import inspect
 import re
+import ssl
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,8 @@ from informer.client.http.server_warnings import log_warnings
 from informer.client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
+# aiohttp has public names for only some. The buffer tells most sessions apart: both clients ask for 2 MiB.
+_SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares", "_read_bufsize")
 # What aiohttp raises, depending on how far it got, when its session is closed before a request has a connection. Replacing the
 # client's certificate closes the session, and so does closing the client, so it is no bug then.
 _SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
@@ -62,23 +65,40 @@ def connected_session(api: Any) -> Any:
     return session if hasattr(type(session), "with_own_connections") else None
 
 
-def with_own_connections(api: Any, *, unlimited: bool = False) -> Any:
-    """A copy of a client that shares its settings, headers and credentials, but no connection; `rest_client.close()` ends it.
+async def with_own_connections(api: Any) -> Any:
+    """Return a copy of a client that shares its settings, headers and credentials, but no connection; `rest_client.close()` ends it.
 
-    An object that only passes calls on to a client is returned as it is.
+    A client that cannot be copied is returned itself: one that only passes calls on, or whose session the program has made.
     """
     if "rest_client" not in getattr(api, "__dict__", {}):
         return api
-    twin, configuration = copy.copy(api), api.configuration
-    if unlimited:
-        configuration = copy.copy(configuration)
-        configuration.connection_pool_maxsize = configuration.tcp_connector_limit_per_host = 0
+    twin = copy.copy(api)
     if session := connected_session(api):
         twin.rest_client = copy.copy(api.rest_client)
-        twin.rest_client.pool_manager = session.with_own_connections(unlimited=unlimited)
+        twin.rest_client.pool_manager = session.with_own_connections()
     else:
-        twin.rest_client = type(api.rest_client)(configuration)
+        twin.rest_client = type(api.rest_client)(api.configuration)
+    theirs, ours = redirects.session_of(api), redirects.session_of(twin)
+    if _traits(theirs) != _traits(ours):
+        await twin.rest_client.close()
+        return api
+    if headers := getattr(theirs, "headers", None):
+        ours.headers.update(headers)
     return twin
+
+
+def _traits(session: Any) -> list[object]:
+    """Return what tells a session that a program has made from the one that its client would make."""
+    connector = getattr(session, "connector", None)
+    tls = getattr(connector, "_ssl", None)
+    traces = [one for one in getattr(session, "trace_configs", None) or () if not redirects.is_our_trace(one)]
+    return [
+        type(session),
+        type(connector),
+        len(traces),
+        (tls.verify_mode, tls.cert_store_stats()) if isinstance(tls, ssl.SSLContext) else tls,
+        *(getattr(session, name, None) for name in _SESSION_SETTINGS),
+    ]
 
 
 async def send(
@@ -117,7 +137,7 @@ async def send(
     session = getattr(api, "rest_client", None)
     try:
         with redirects.refused(api):
-            response = await without_credentials(_call(api, method, path, request, timeout))
+            response = await without_credentials(lambda: _call(api, method, path, request, timeout))
     except _SESSION_CLOSED as error:
         rest = getattr(api, "rest_client", None)
         if rest is not session:

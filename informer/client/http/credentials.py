@@ -63,8 +63,9 @@ async def refresh(api_client: Any, refused: int) -> None:
     async with _locks.setdefault(configuration, asyncio.Lock()):
         if fingerprint(api_client) == refused:
             try:
-                fetching = _fetch_token(configuration.host, token_of(api_client))
-                configuration.api_key["BearerToken"] = await without_credentials(fetching)
+                configuration.api_key["BearerToken"] = await without_credentials(
+                    lambda: _fetch_token(configuration.host, token_of(api_client))
+                )
             except (ConfigError, OSError) as error:
                 raise NoFreshTokenError(str(error)) from None
 

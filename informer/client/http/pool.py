@@ -1,73 +1,55 @@
 """Keeps informers from taking all connections of a client: each watch holds one for minutes, and writes would wait for ever.
 
-Lists and watches use the client's own pool as long as a tenth of it stays free, since a program may have set up that session in its
-own way. Further ones share a second pool without a limit, which is closed with the last of them.
+Lists and watches do not count against the limit of the client's pool: each raises it by one while it is open. A second pool would
+go round the session, which a program may have set up in its own way.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from attrs import Factory, define
+from informer.client.http.redirects import session_of
 
-from informer.client.http.api_client import with_own_connections
+_LISTS_AT_ONCE = 100
+"""For each pool. A watch takes over the connection of its list, so this also paces the TLS handshakes."""
+# aiohttp has no public way to change them. Should they go, a client has as many watches as its pool allows.
+_LIMITS = ("_limit", "_limit_per_host")
 
-_LISTS_AT_ONCE = 50
-"""In the second pool. A watch takes over the connection of its list, so this also paces the TLS handshakes."""
-
-
-@define
-class _SecondPool:
-    client: Any
-    requests: int = 0
-    lists: asyncio.Semaphore = Factory(lambda: asyncio.Semaphore(_LISTS_AT_ONCE))
-
-
-@define
-class _Usage:
-    """The open lists and watches of one client."""
-
-    requests: int = 0
-    second: _SecondPool | None = None
-
-
-# By `rest_client`: a new one, made for a new certificate, gets a second pool with that certificate.
-_usage: WeakKeyDictionary[Any, _Usage] = WeakKeyDictionary()
+_lists: WeakKeyDictionary[Any, asyncio.Semaphore] = WeakKeyDictionary()
 
 
 @asynccontextmanager
-async def client_for(api: Any, *, watch: bool) -> AsyncIterator[Any]:
-    """Yield the client that one more list or watch should use."""
-    rest: Any = getattr(api, "__dict__", {}).get("rest_client")
-    if not hasattr(rest, "pool_manager"):  # an object that only passes calls on cannot be copied
-        yield api
-        return
-    usage = _usage.setdefault(rest, _Usage())
-    if usage.requests < _share(rest) or not (watch or usage.requests):  # a pool of one still has room for a list
-        usage.requests += 1
-        try:
-            yield api
-        finally:
-            usage.requests -= 1
-        return
-    second = usage.second = usage.second or _SecondPool(with_own_connections(api, unlimited=True))
-    second.requests += 1
+async def room_for(api: Any, *, watch: bool) -> AsyncIterator[None]:
+    """Make room for one more list or watch; a list may have to wait for others."""
+    connector = _connector(api)
+    paced = not watch and _limits(connector)
+    async with _lists.setdefault(connector, asyncio.Semaphore(_LISTS_AT_ONCE)) if paced else nullcontext():
+        with one_more_connection(api):
+            yield
+
+
+@contextmanager
+def one_more_connection(api: Any) -> Iterator[None]:
+    """Raise the limits of a client's pool by one inside the block."""
+    connector = _connector(api)
+    limits = _limits(connector)
+    for name in limits:
+        setattr(connector, name, getattr(connector, name) + 1)
     try:
-        async with nullcontext() if watch else second.lists:
-            yield second.client
+        yield
     finally:
-        second.requests -= 1
-        if not second.requests:
-            usage.second = None
-            await second.client.rest_client.close()
+        for name in limits:
+            setattr(connector, name, getattr(connector, name) - 1)
 
 
-def _share(rest: Any) -> float:
-    connector = getattr(rest.pool_manager, "connector", None)  # none once it is closed, and then a request must fail
-    limits = [getattr(connector, name, None) for name in ("limit", "limit_per_host")]
-    return min((limit * 9 // 10 for limit in limits if isinstance(limit, int) and limit), default=math.inf)
+def _connector(api: Any) -> Any:
+    return getattr(session_of(api), "connector", None)
+
+
+def _limits(connector: Any) -> list[str]:
+    """Return the names of the limits that are set; 0 means no limit."""
+    return [name for name in _LIMITS if isinstance(limit := getattr(connector, name, None), int) and limit]

@@ -43,16 +43,21 @@ def refused(api: Any) -> Iterator[None]:
     Raises:
         RedirectedError: as said.
     """
-    session = _session(api)
+    session = session_of(api)
     traces = None if hasattr(type(session), "with_own_connections") else getattr(session, "trace_configs", None)
     # By identity: a new session, such as one made for a new certificate, has none yet.
-    if isinstance(traces, list) and not any(trace is _trace() for trace in traces):
+    if isinstance(traces, list) and not any(map(is_our_trace, traces)):
         traces.append(_trace())
     token = _ours.set(True)
     try:
         yield
     finally:
         _ours.reset(token)
+
+
+def is_our_trace(trace: object) -> bool:
+    """True for the trace that `refused` adds to a session."""
+    return trace is _trace()
 
 
 def is_ours() -> bool:
@@ -79,7 +84,7 @@ def require_direct(response: Any) -> None:
         raise RedirectedError(history[0].status, _origin(str(response.url), ""))
 
 
-def _session(api: Any) -> Any:
+def session_of(api: Any) -> Any:
     """The aiohttp session. The official client makes it with the first request, which would be too late here.
 
     `_create_pool_manager` is there to be overridden, so calling it keeps what a user's subclass does. A client that has

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import sys
 import traceback
-from collections.abc import Awaitable
-from typing import TypeVar
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import attrs
 
 T = TypeVar("T")
 
 
-async def without_credentials(call: Awaitable[T]) -> T:
-    """Await a call that handles credentials. Its errors, cancellations and their causes lose the frames below this one."""
+async def without_credentials(call: Callable[[], Awaitable[T]]) -> T:
+    """Make a call that handles credentials. Its errors, cancellations and their causes lose the frames below this one."""
     outer = sys.exception()
     try:
-        return await call
+        return await call()
     except BaseException as error:
         _strip(error, {id(outer)})
         raise
@@ -35,7 +37,17 @@ def _strip(error: BaseException | None, done: set[int]) -> None:
         url = request.real_url.with_user(None)
         error.request_info, error.history = aiohttp.RequestInfo(url, request.method, {}, url), ()  # type: ignore[arg-type]
         error.args = (error.request_info, error.history)
-    elif isinstance(error, aiohttp.ClientConnectorError):
-        error.args = (str(error),)  # in place of the pool's key, which has the password of a proxy
+    elif isinstance(error, aiohttp.ClientConnectorError) and error.args and hasattr(error.args[0], "proxy"):
+        cause = (
+            error.certificate_error if isinstance(error, aiohttp.ClientConnectorCertificateError) else error.os_error
+        )
+        type(error).__init__(error, _bare(error.args[0]), cause)  # type: ignore[arg-type]
     for other in (error.__cause__, error.__context__, *getattr(error, "exceptions", ())):
         _strip(other, done)
+
+
+def _bare(key: Any) -> Any:
+    """Return the key of aiohttp's pool without the password of a proxy, and without an SSL context, which no pickle can hold."""
+    changes = {"proxy": key.proxy and key.proxy.with_user(None), "proxy_auth": None, "ssl": key.ssl is not False}
+    known = {name: value for name, value in changes.items() if hasattr(key, name)}
+    return attrs.evolve(key, **known) if attrs.has(type(key)) else key._replace(**known)

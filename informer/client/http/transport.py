@@ -85,7 +85,7 @@ async def get(
     async with AsyncExitStack() as stack:
         with errors_as_api_error(what, first_byte):
             async with asyncio.timeout(first_byte):
-                api = await stack.enter_async_context(pool.client_for(api, watch="watch" in query))
+                await stack.enter_async_context(pool.room_for(api, watch="watch" in query))
                 response = await api_client.send(api, "GET", path, query=query, headers=headers, timeout=limits)
         stack.callback(_finish, response)
         stack.enter_context(disconnects.reported(response))

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
-from informer.client.http import api_client
+from informer.client.http import api_client, pool
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
 from informer.core.errors import ApiError
@@ -169,10 +169,12 @@ class Lease:
         self._current = answer
 
     async def _request(self, method: str, name: str | None, body: Any = None) -> Mapping[str, Any]:
-        api, self._idle_api = self._idle_api or api_client.with_own_connections(self._api), None
+        api, self._idle_api = self._idle_api, None
+        api = api or await api_client.with_own_connections(self._api)
         path, answered = _LEASES.path(self._namespace, name), False
         try:
-            text = await request(api, method, path, body=body, timeout=self.request_timeout)
+            with pool.one_more_connection(api):  # it may be the program's own client
+                text = await request(api, method, path, body=body, timeout=self.request_timeout)
             answered = True
         except ApiError as error:
             answered = error.status in {404, 409}

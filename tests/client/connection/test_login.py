@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import gc
+import io
 import json
 import os
+import pickle
 import ssl
 import subprocess
 import sys
@@ -114,7 +117,7 @@ async def test_impersonation(server: Server, path: Path) -> None:
     async with connect(write(path, server.url, me=user)) as api, Watch() as watch:
         await status(api)
         assert [event async for event in watch.stream(CoreV1Api(api).list_namespace, timeout_seconds=1)] == []
-        second = with_own_connections(api)
+        second = await with_own_connections(api)
         await request(second, "GET", "/", timeout=5)
         await second.rest_client.close()
         await request(api, "GET", "/", timeout=5)
@@ -362,7 +365,7 @@ async def test_new_certificates(server: Server, path: Path, authority: Authority
             watch: Any = await CoreV1Api(api).list_namespace(watch=True, _preload_content=False)
             new.cert.replace(old.cert)
             await asyncio.sleep(61)
-            second = with_own_connections(api)
+            second = await with_own_connections(api)
             await asyncio.gather(status(api), status(second))
             new.key.replace(old.key)
             await status(api)
@@ -615,3 +618,53 @@ def test_a_forked_child(path: Path, authority: Authority) -> None:
     cluster = {"server": NOWHERE, "certificate-authority-data": data(authority.root.cert)}
     write(path, cluster, me={"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)})
     subprocess.run([sys.executable, "-c", FORKS, path], check=True, timeout=60)
+
+
+async def test_errors_in_a_pickle(server: Server, path: Path, authority: Authority) -> None:
+    """When a request finds no server or does not trust it, its error should survive a pickle, as that of a plain client does."""
+    async with tls_front(server.url, authority.server_context(demand=False)) as front:
+        for cluster in (
+            NOWHERE,
+            "http://127.0.0.1:1",
+            {"server": NOWHERE, "proxy-url": "http://a:s3cret@127.0.0.1:1"},
+            front.url,
+        ):
+            async with connect(write(path, cluster)) as api:
+                with pytest.raises(aiohttp.ClientConnectorError) as caught:
+                    await status(api)
+            pickled = pickle.dumps(caught.value)
+            again = pickle.loads(pickled)
+            assert (type(again), str(again), again.port) == (caught.type, str(caught.value), caught.value.port)
+            assert b"s3cret" not in pickled
+
+
+async def test_cancelled_before_it_starts(server: Server, path: Path, recwarn: pytest.WarningsRecorder) -> None:
+    """When a call is cancelled before it starts, it should leave no coroutine that was never awaited."""
+    async with connect(write(path, server.url)) as api:
+        task = asyncio.ensure_future(CoreV1Api(api).list_namespace())
+        task.cancel()
+        await asyncio.wait([task])
+    del task
+    gc.collect()
+    assert [str(one.message) for one in recwarn if one.category is RuntimeWarning] == []
+
+
+@pytest.mark.every_host
+async def test_the_pipe_is_closed_once(path: Path, plugin: Plugin, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a plugin has answered, only its own file should close the pipe: by a second time, it may be another thread's."""
+    open_when_closed = []
+
+    class Pipe(io.BufferedReader):
+        def close(self) -> None:
+            if not self.closed:
+                open_when_closed.append(Path(f"/dev/fd/{self.fileno()}").exists())
+            super().close()
+
+    def init(process: Any, *args: Any, **options: Any) -> None:
+        original(process, *args, **options)
+        process.stdout = Pipe(process.stdout.detach())
+
+    original = subprocess.Popen.__init__
+    monkeypatch.setattr(subprocess.Popen, "__init__", init)
+    async with connect(write(path, me=plugin.user)):
+        assert open_when_closed == [True]

@@ -5,16 +5,22 @@ from __future__ import annotations
 import asyncio
 import errno
 from pathlib import Path
+from typing import Any
 
+import aiohttp
 import pytest
 
-from informer import ApiError, InformerFactory, connect
+from informer import ApiError, InformerFactory, Resource, connect
 from informer.client.http import transport
+from informer.client.http.redirects import session_of
 from informer.client.http.single_request import request
+from informer.controller import LeaderElector
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
 from tests.kubeconfigs import isolate, write
 from tests.support import WIDGETS
+
+LEASES = Resource.parse("leases.v1.coordination.k8s.io")
 
 
 @pytest.mark.parametrize(
@@ -38,7 +44,7 @@ async def test_more_watches_than_connections(
         else:
             client = open_client(package, server.url, token="t", connection_pool_maxsize=size)
         async with client as api:
-            for round_ in "ab":  # the second pool is closed in between
+            for round_ in "ab":
                 async with InformerFactory(api) as factory:
                     informer = factory.informer(WIDGETS, namespace=namespaces)
                     await informer.wait_for_sync(timeout=5)
@@ -53,13 +59,36 @@ async def test_more_watches_than_connections(
         await server.wait_until(lambda: server.open_connections == 0)
 
 
-async def test_few_watches_use_the_session_of_the_program() -> None:
-    """When a program has set up its session, watches should go through it as long as there is room."""
-    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
-        api.rest_client.pool_manager.headers["X-Mine"] = "1"
-        factory.informer(WIDGETS, namespace=["a", "b"])
-        await asyncio.sleep(1)
-        assert [one.headers.get("x-mine") for one in server.requests] == ["1"] * 4
+@pytest.mark.parametrize("package", ["connect", *CLIENTS])
+@pytest.mark.parametrize("change", ["header", "session", "session with a trace"])
+async def test_the_session_of_the_program(
+    package: str, change: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a program has set up its session, every list, watch and request for a lease should carry what that adds."""
+    isolate(monkeypatch, tmp_path)
+
+    async def sign(_session: object, _context: object, request: aiohttp.TraceRequestStartParams) -> None:
+        request.headers["X-Gateway"] = "1"
+
+    async with FakeApiServer([WIDGETS, LEASES]) as server:
+        kubeconfig = write(tmp_path / "config", server.url)
+        async with connect(kubeconfig) if package == "connect" else open_client(package, server.url) as api:
+            if change == "header":
+                session_of(api).headers["X-Gateway"] = "1"
+            else:
+                await api.rest_client.close()
+                trace = aiohttp.TraceConfig()
+                trace.on_request_start.append(sign)
+                own: Any = {"headers": {"X-Gateway": "1"}} if change == "session" else {"trace_configs": [trace]}
+                api.rest_client.pool_manager = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=4), **own)
+            connector = api.rest_client.pool_manager.connector
+            limit = connector.limit
+            async with InformerFactory(api) as factory:
+                await factory.informer(WIDGETS, namespace=[*"abcdef"]).wait_for_sync(timeout=5)
+                async with asyncio.timeout(5), LeaderElector(api, "operator").lead():
+                    await asyncio.sleep(1)
+            assert connector.limit == limit
+        assert [one.headers.get("x-gateway") for one in server.requests] == ["1"] * (6 + 6 + 3)
 
 
 def test_too_many_open_files() -> None:

@@ -6,6 +6,7 @@ import asyncio
 import json
 import socket
 from collections.abc import AsyncIterator, Mapping
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -205,14 +206,14 @@ async def test_connection_refused() -> None:
 
 
 async def test_no_free_connection(server: FakeApiServer) -> None:
-    """When the client's pool is used up, it should fail after the connect limit and say that there was no connection."""
+    """When the pool of a wrapped client is used up, it should fail after the connect limit and say that there was no connection."""
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
         server.faults.add(match("list"), faults.Script(b"{", End.STALL))
         async with await api.call_api(PATH, "GET", _preload_content=False):  # a request of the program's own
             begin = asyncio.get_running_loop().time()
             with pytest.raises(ApiError, match="Timeout: list widgets: no connection within 10 s"):
-                await fetch(api)
+                await fetch(SimpleNamespace(call_api=api.call_api))
             assert asyncio.get_running_loop().time() - begin == pytest.approx(10, abs=0.5)
 
 
