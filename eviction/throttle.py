@@ -235,7 +235,8 @@ class EvictionThrottle:
         with self._lock:
             entry = self._entries.get(key)
             if entry is not None and entry.state == "interval":
-                entry.due = min(entry.due, entry.since + gap)
+                # Not into the past: the key would look expired, and lose its count of attempts.
+                entry.due = min(entry.due, max(entry.since + gap, self._now()))
 
     def forget(self, key: Hashable, /) -> None:
         """Forget the key, unless an attempt is in flight."""

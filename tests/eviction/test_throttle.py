@@ -42,6 +42,15 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 # ---------------------------------------------------------------- one key
 
 
+def test_a_late_release_forgets_nothing(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a key is released just after its wait, its next refusal should count from the first."""
+    block(throttle, "n1")
+    clock.advance(30.001)
+    throttle.release("n1", min_gap=0)
+    block(throttle, "n1")
+    assert denied(throttle, "n1").blocked_for == pytest.approx(30.001)
+
+
 def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, clock: Clock) -> None:
     """When an attempt was refused, it should deny the key until the interval has passed, and say when that is."""
     block(throttle, "n1")

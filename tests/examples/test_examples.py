@@ -215,6 +215,7 @@ async def test_a_cache_that_is_behind(server: FakeApiServer, collector: ModuleTy
 # ---------------------------------------------------------------------- drainer.py
 
 
+@pytest.mark.ticking_too
 async def test_a_drain_that_its_deadline_ends() -> None:
     """When a budget blocks a node, condition and gauges should say so; the deadline should be counted once, and end the gauges."""
     drainer, registry = example("drainer"), CollectorRegistry()

@@ -260,7 +260,7 @@ async def test_a_new_informer_meets_the_older_server(server: FakeApiServer) -> N
     ):
         informer = factory.informer(WIDGETS, optional=True)
         for _ in range(8):  # other requests keep a connection open
-            await asyncio.sleep(5)
+            await asyncio.sleep(4.1)
             await request(api, "GET", "/version", timeout=5)
         assert "a/first" in informer.lister
 

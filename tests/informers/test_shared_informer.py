@@ -124,6 +124,7 @@ async def test_the_end_is_quick_in_a_backoff():
     nothing_left()
 
 
+@pytest.mark.ticking_too
 async def test_trouble_is_no_bug():
     """When lists and watches fail with anything at all, it should go on and recover by itself."""
     fake = source("a")
