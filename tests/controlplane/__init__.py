@@ -28,9 +28,18 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 from tests.controlplane.credentials import create_pki, write_kubeconfig
 from tests.controlplane.programs import MissingProgramError, find_programs
 
-__all__ = ["MissingProgramError", "find_programs", "reserved_ports", "running", "scratch_directory", "start", "stop"]
+__all__ = [
+    "MissingProgramError",
+    "find_programs",
+    "reserved_ports",
+    "running",
+    "scratch_directory",
+    "start",
+    "start_apiserver",
+    "stop",
+]
 
-PROCESSES = ("kubelet", "scheduler", "controllers", "apiserver", "etcd")
+PROCESSES = ("kubelet", "scheduler", "controllers", "second-apiserver", "apiserver", "etcd")
 START_SECONDS = 180
 """For each process. It takes a few, unless the machine is busy."""
 
@@ -128,11 +137,34 @@ def _start(directory: Path, programs: dict[str, Path], port: int, flags: Sequenc
         f"--initial-cluster=default={peer}",
     )
     _wait(directory, "etcd", f"{etcd}/health")
+    start_apiserver(directory, "apiserver", port=port, etcd_port=port + 1, flags=flags)
+    if not controllers:
+        return
+    common = (f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0")
+    common += ("--kube-api-qps=200", "--kube-api-burst=400")
+    _spawn(directory, "scheduler", programs["kube-scheduler"], *common)
+    _spawn(directory, "kubelet", sys.executable, Path(__file__).with_name("kubelet.py"), url, pki)
     _spawn(
         directory,
-        "apiserver",
+        "controllers",
+        programs["kube-controller-manager"],
+        *common,
+        f"--service-account-private-key-file={pki}/sa.key",
+        f"--root-ca-file={pki}/ca.crt",
+        "--node-monitor-grace-period=24h",  # the kubelet sends no heartbeats
+        f"--flex-volume-plugin-dir={directory}/plugins",
+    )
+    _wait(directory, "controllers", f"{url}/api/v1/namespaces/default/serviceaccounts/default")
+
+
+def start_apiserver(directory: Path, name: str, *, port: int, etcd_port: int, flags: Sequence[str] = ()) -> None:
+    """Start `apiserver`, or `second-apiserver` beside it with the same credentials, and return once it is ready."""
+    pki, programs = directory / "pki", find_programs()
+    _spawn(
+        directory,
+        name,
         programs["kube-apiserver"],
-        f"--etcd-servers={etcd}",
+        f"--etcd-servers=http://127.0.0.1:{etcd_port}",
         "--bind-address=127.0.0.1",
         "--advertise-address=127.0.0.1",
         f"--secure-port={port}",
@@ -151,24 +183,7 @@ def _start(directory: Path, programs: dict[str, Path], port: int, flags: Sequenc
         *(() if _reports_progress(programs["etcd"]) else ("--feature-gates=WatchList=false",)),
         *flags,
     )
-    _wait(directory, "apiserver", f"{url}/readyz")
-    if not controllers:
-        return
-    common = (f"--kubeconfig={kubeconfig}", "--leader-elect=false", "--secure-port=0")
-    common += ("--kube-api-qps=200", "--kube-api-burst=400")
-    _spawn(directory, "scheduler", programs["kube-scheduler"], *common)
-    _spawn(directory, "kubelet", sys.executable, Path(__file__).with_name("kubelet.py"), url, pki)
-    _spawn(
-        directory,
-        "controllers",
-        programs["kube-controller-manager"],
-        *common,
-        f"--service-account-private-key-file={pki}/sa.key",
-        f"--root-ca-file={pki}/ca.crt",
-        "--node-monitor-grace-period=24h",  # the kubelet sends no heartbeats
-        f"--flex-volume-plugin-dir={directory}/plugins",
-    )
-    _wait(directory, "controllers", f"{url}/api/v1/namespaces/default/serviceaccounts/default")
+    _wait(directory, name, f"https://127.0.0.1:{port}/readyz")
 
 
 def _reports_progress(etcd: Path) -> bool:
