@@ -1,4 +1,4 @@
-"""Send one Eviction through `informer.client`, in the version that the server takes."""
+"""Send one Eviction through `informer.client`, in the version that the server takes, or delete the pod in its place."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from eviction.pods import PodRef
 from eviction.refusal import Refusal, RefusalKind, classify, classify_refusal
 from informer.client.http.api_client import find_api_client
 from informer.client.http.redirects import RedirectedError
-from informer.client.http.single_request import exchange
+from informer.client.http.single_request import Reply, exchange
 
 V1: Final = "policy/v1"
 V1BETA1: Final = "policy/v1beta1"
@@ -43,35 +43,71 @@ async def post_eviction(
     on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Refusal | None:
     """Return None if the server accepts the eviction within `limit` seconds. Only a bug is raised."""
-    path = f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}/eviction"
-    options: dict[str, Any] = {"preconditions": {"uid": pod.uid}}
-    if grace_period is not None:
-        options["gracePeriodSeconds"] = grace_period
 
     async def post(version: str) -> Answer:
         body = {
             "apiVersion": version,
             "kind": "Eviction",
             "metadata": {"name": pod.name, "namespace": pod.namespace},
-            "deleteOptions": options,
+            "deleteOptions": _delete_options(pod, grace_period),
         }
-        query = {"dryRun": "All"} if dry_run else {}
-        reply = await exchange(
-            api, "POST", path, timeout=limit, body=body, query=query, on_unauthorized=on_unauthorized
+        path, query = f"{_path(pod)}/eviction", {"dryRun": "All"} if dry_run else {}
+        return _read(
+            await exchange(api, "POST", path, timeout=limit, body=body, query=query, on_unauthorized=on_unauthorized)
         )
-        if reply.content is None:  # the status alone does not tell a pod that is gone from a wrong address
-            raise ConnectionResetError("the connection broke in the middle of the answer")
-        return read_response(reply.status, reply.headers, reply.content, fallback=f"HTTP {reply.status}")
 
+    async def send() -> Answer:
+        version = await _version(api, limit, on_unauthorized)
+        answer = await post(version)
+        if version == V1 and _refuses_v1(answer):
+            answer = await post(V1BETA1)
+            if not _refuses_v1(answer):
+                with suppress(TypeError):
+                    _versions[api] = V1BETA1
+        return answer
+
+    return await _refusal_of(send, limit)
+
+
+async def delete_pod(
+    api: Any,
+    pod: PodRef,
+    limit: float,
+    *,
+    dry_run: bool,
+    grace_period: int | None,
+    on_unauthorized: Callable[[], Awaitable[None]] | None = None,
+) -> Refusal | None:
+    """As `post_eviction`, but past the pod's budgets."""
+    # The server reads the options of a DELETE from the body alone, if there is one.
+    body = _delete_options(pod, grace_period) | ({"dryRun": ["All"]} if dry_run else {})
+
+    async def send() -> Answer:
+        return _read(
+            await exchange(api, "DELETE", _path(pod), timeout=limit, body=body, on_unauthorized=on_unauthorized)
+        )
+
+    return await _refusal_of(send, limit)
+
+
+def _path(pod: PodRef) -> str:
+    return f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}"
+
+
+def _delete_options(pod: PodRef, grace_period: int | None) -> dict[str, Any]:
+    return {"preconditions": {"uid": pod.uid}} | ({} if grace_period is None else {"gracePeriodSeconds": grace_period})
+
+
+def _read(reply: Reply) -> Answer:
+    if reply.content is None:  # the status alone does not tell a pod that is gone from a wrong address
+        raise ConnectionResetError("the connection broke in the middle of the answer")
+    return read_response(reply.status, reply.headers, reply.content, fallback=f"HTTP {reply.status}")
+
+
+async def _refusal_of(send: Callable[[], Awaitable[Answer]], limit: float) -> Refusal | None:
     try:
         async with asyncio.timeout(limit):
-            version = await _version(api, limit, on_unauthorized)
-            answer = await post(version)
-            if version == V1 and _refuses_v1(answer):
-                answer = await post(V1BETA1)
-                if not _refuses_v1(answer):
-                    with suppress(TypeError):
-                        _versions[api] = V1BETA1
+            answer = await send()
     except TimeoutError:
         return Refusal(RefusalKind.TRANSIENT, f"no answer within {limit:g} s: the pod may or may not be on its way out")
     except RedirectedError as redirect:

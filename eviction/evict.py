@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Hashable, Iterable, Mapping
+from datetime import timedelta
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -88,7 +89,7 @@ async def evict(
     pod: PodLike,
     /,
     *,
-    timeout: float = 30.0,  # noqa: ASYNC109 - the client gets it too, and closes the connection
+    timeout: float | timedelta = 30.0,  # noqa: ASYNC109 - the client gets it too, and closes the connection
     dry_run: bool = False,
     grace_period: int | None = None,
 ) -> EvictResult:
@@ -115,12 +116,12 @@ async def evict(
 
     client = _request.client_of(api_client)
     ref = PodRef.of(pod)
-    if at_least(0.0, timeout, "timeout") == 0:
+    if (limit := at_least(0.0, timeout, "timeout")) == 0:
         raise ValueError("timeout must be more than zero")
     _require_grace_period(grace_period)
     if ref.terminating:
         return EvictResult(ref, Outcome.TERMINATING)
-    refusal = await _request.post_eviction(client, ref, timeout, dry_run=dry_run, grace_period=grace_period)
+    refusal = await _request.post_eviction(client, ref, limit, dry_run=dry_run, grace_period=grace_period)
     if refusal is None:
         return EvictResult(ref, Outcome.EVICTED)
     return EvictResult(ref, Outcome.REFUSED, refusal) if refusal.blocks else EvictResult(ref, Outcome.GONE)

@@ -134,6 +134,8 @@ def _kind(answer: Answer) -> RefusalKind:
             return RefusalKind.OVERLOADED
         case 500 if _SEVERAL.search(answer.message):  # a bare Status: no reason, no details
             return RefusalKind.SEVERAL_BUDGETS
+        case 404 if answer.details_kind == "poddisruptionbudgets":  # deleted while the server was about to update it
+            return RefusalKind.TRANSIENT
         case 404:  # also of a wrong path or a missing API, and a drain must never finish because of one
             return RefusalKind.GONE if answer.details_kind in ("pods", "namespaces") else RefusalKind.INVALID
         case 409:

@@ -13,13 +13,11 @@ from typing import Final, NamedTuple
 from attrs import define, field
 
 from eviction._budget import Budget
-from eviction.drains.node_state import NodeState, PodState
-
-PATIENCE_SECONDS: Final = 5.0
-"""A node keeps its turn for so long while its requests fail or get no answer."""
+from eviction.drains.node_state import NodeState
+from eviction.drains.pod_state import PATIENCE_SECONDS, PENDING, PodState, State
+from informer.core.timers import EARLY
 
 _RECHECK_SECONDS: Final = 1.0
-_EARLY: Final = 1e-3  # uvloop fires timers up to a millisecond early
 
 
 class Claim(NamedTuple):
@@ -76,10 +74,10 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unread: flo
     decision, probe_at = Decision(), queue.probe_at
     present = (claim for claim in queue.claims.values() if claim.node.expected_by > now)  # not given up, not hanging
     claims = sorted(present, key=lambda claim: claim.node.rank)
-    pods = [(claim.node.name, pod) for claim in claims for pod in claim.pods if pod.waits]
-    ready = [(node, pod) for node, pod in pods if not pod.in_flight and pod.retry_at <= now + _EARLY]
+    pods = [(claim.node.name, pod) for claim in claims for pod in claim.pods if pod.state in PENDING]
+    ready = [(node, pod) for node, pod in pods if not pod.in_flight and pod.retry_at <= now + EARLY]
     in_flight = sum(pod.in_flight for _, pod in pods)
-    later = [(node, pod.retry_at) for node, pod in pods if pod.retry_at > now + _EARLY]
+    later = [(node, pod.retry_at) for node, pod in pods if pod.retry_at > now + EARLY]
 
     if budget is None:
         chosen = ready
@@ -90,10 +88,10 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unread: flo
             decision.recheck_at = now + _RECHECK_SECONDS
     else:
         # A request can be a signal, such as for KubeVirt to migrate a machine. Nothing else would open this budget.
-        chosen = [(node, pod) for node, pod in ready if budget.needs_all and pod.answered_at == -math.inf]
+        chosen = [(node, pod) for node, pod in ready if budget.needs_all and pod.attempts.answered_at == -math.inf]
         if ready and not chosen and not in_flight and probe_at is not None:
-            node, pod = min(ready, key=lambda entry: entry[1].answered_at)
-            if probe_at <= now + _EARLY:
+            node, pod = min(ready, key=lambda entry: entry[1].attempts.answered_at)
+            if probe_at <= now + EARLY:
                 chosen = [(node, pod)]
             else:
                 later.append((node, probe_at))
@@ -118,13 +116,14 @@ def _in_turn(
         for pod in pods:
             if pod in can_go and len(chosen) + sum(_keeps_turn(one, pod, now) for one in pausing) < room:
                 chosen.append((node.name, pod))
-        pausing += [pod for pod in pods if pod.waits and not pod.in_flight and pod not in can_go]
+        pausing += [pod for pod in pods if pod.state in PENDING and not pod.in_flight and pod not in can_go]
     return chosen
 
 
 def _keeps_turn(earlier: PodState, later: PodState, now: float) -> bool:
-    if earlier.needs_human:
+    if earlier.needs_human or earlier.state is State.SPARED:
         return False
     # If both fail, the trouble may be the server's. Once that is over, the earlier pod must be the first to find out.
-    both_fail = later.failing_since < math.inf and earlier.failed_at <= later.failed_at
-    return now < earlier.failing_since + PATIENCE_SECONDS or both_fail
+    first, second = earlier.attempts, later.attempts
+    both_fail = second.failing_since < math.inf and first.failed_at <= second.failed_at
+    return now < first.failing_since + PATIENCE_SECONDS or both_fail

@@ -5,9 +5,11 @@ They are Structs because an informer may hold one for each pod of the cluster.
 
 from __future__ import annotations
 
+import asyncio
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from contextlib import suppress
 from datetime import datetime
 from email.utils import parsedate_to_datetime
 from typing import Any, Final, NamedTuple, TypedDict, TypeVar
@@ -15,8 +17,10 @@ from typing import Any, Final, NamedTuple, TypedDict, TypeVar
 import msgspec
 from attrs import define, frozen
 
+from eviction._request import delete_pod, post_eviction
 from eviction._status import MAX_RETRY_AFTER
-from eviction.pods import PodRef
+from eviction.pods import FINISHED, PodRef
+from eviction.refusal import Refusal
 from informer.client.http.single_request import exchange
 from informer.client.http.transport import errors_as_api_error
 from informer.client.lister_watcher import ApiListerWatcher
@@ -25,13 +29,16 @@ from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 from informer.core.tasks import TaskGroup
 from informer.listerwatcher import timeouts
-from informer.listerwatcher.paging import Pager
-from informer.listerwatcher.protocol import Item, ListOptions, Withheld
+from informer.listerwatcher.paging import pages
+from informer.listerwatcher.protocol import Item, ListOptions, OnItem, Page, Withheld
 
 T = TypeVar("T")
 
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
+BUDGETS: Final = [
+    Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")
+]
 
 REQUESTS_AT_ONCE: Final = 20
 MAX_REFUSALS: Final = 3
@@ -47,16 +54,20 @@ _Annotations = TypedDict("_Annotations", {"kubernetes.io/config.mirror": str}, t
 
 
 class Client(NamedTuple):
-    """The caller's ApiClient, and the function that renews its credentials."""
+    """The caller's ApiClient, the function that renews its credentials, and the caller's limit for each request."""
 
     api: Any
     on_unauthorized: Callable[[], Awaitable[None]] | None = None
+    request_seconds: float | None = None
 
-    def source(self, resource: Resource, field_selector: str, label_selector: str = "") -> ApiListerWatcher:
+    def source(
+        self, resource: Resource, field_selector: str, label_selector: str = "", namespace: str | None = None
+    ) -> ApiListerWatcher:
         """Return a source to list or watch."""
         return ApiListerWatcher(
             self.api,
             resource,
+            namespace=namespace,
             field_selector=field_selector,
             label_selector=label_selector,
             on_unauthorized=self.on_unauthorized,
@@ -80,10 +91,14 @@ class _Status(_Fields, frozen=True):
     def ready(self) -> str | None:
         return next((one.status for one in self.conditions or () if one.type == "Ready"), None)
 
+    @property
+    def unschedulable(self) -> bool:
+        return _Condition("PodScheduled", "False") in (self.conditions or ())
+
 
 class _Owner(_Fields, frozen=True):
     kind: str = ""
-    uid: str = ""
+    name: str = ""
     controller: bool | None = None
 
 
@@ -92,7 +107,6 @@ class _PodMetadata(_Fields, frozen=True):
     namespace: str
     uid: str
     resource_version: str = ""
-    creation_timestamp: datetime | None = None
     deletion_timestamp: datetime | None = None
     deletion_grace_period_seconds: int | None = None
     labels: dict[str, str] | None = None
@@ -147,9 +161,24 @@ class Pod(_Fields, frozen=True):
         )
 
     @property
-    def controller_uid(self) -> str:
-        """The uid of the object that creates the pod again; empty if there is none."""
-        return next((owner.uid for owner in self.metadata.owner_references or () if owner.controller), "")
+    def key(self) -> str:
+        """`namespace/name`."""
+        return f"{self.metadata.namespace}/{self.metadata.name}"
+
+    @property
+    def app(self) -> tuple[str, str, str]:
+        """Namespace, kind and name of what creates the pod again, or else of the pod. All revisions of a Deployment are one."""
+        meta = self.metadata
+        owner = next((one for one in meta.owner_references or () if one.controller), _Owner("Pod", meta.name))
+        revision = f"-{(meta.labels or {}).get('pod-template-hash')}"
+        if owner.kind == "ReplicaSet" and owner.name.endswith(revision):
+            return meta.namespace, "Deployment", owner.name.removesuffix(revision)
+        return meta.namespace, owner.kind, owner.name
+
+    @property
+    def is_alive(self) -> bool:
+        """True unless it is terminating or has finished."""
+        return self.metadata.deletion_timestamp is None and self.status.phase not in FINISHED
 
     @property
     def critical(self) -> bool:
@@ -175,25 +204,13 @@ class Pod(_Fields, frozen=True):
         )
 
 
-class _ManagedFields(_Fields, frozen=True):
-    time: datetime | None = None
-    fields_v1: dict[str, dict[str, _Fields]] = {}
-
-
 class _NodeMetadata(_Fields, frozen=True):
     name: str
     uid: str
-    managed_fields: tuple[_ManagedFields, ...] | None = None
-
-
-class _Taint(_Fields, frozen=True):
-    key: str = ""
-    time_added: datetime | None = None
 
 
 class _NodeSpec(_Fields, frozen=True):
     unschedulable: bool = False
-    taints: tuple[_Taint, ...] | None = None
 
 
 class _NodeStatus(_Status, frozen=True):
@@ -212,13 +229,11 @@ class Node(_Fields, frozen=True):
         """True if its kubelet has stopped reporting. One that reports "not ready" still ends its pods."""
         return self.status.ready == "Unknown"
 
-    @property
-    def cordoned_at(self) -> float:
-        """A time on the server's clock, in whole seconds, by which the node was cordoned; infinite if none is recorded."""
-        managers = self.metadata.managed_fields or ()
-        times = [one.time for one in managers if "f:unschedulable" in one.fields_v1.get("f:spec", ())]
-        times = times or [one.time_added for one in self.spec.taints or () if one.key == _CORDON_TAINT]
-        return max((one.timestamp() for one in times if one is not None), default=float("inf"))
+    @classmethod
+    def deleted(cls, name: str) -> Node:
+        """Return what stands for a node that was deleted: it gets no new pods, and no kubelet may end those it has."""
+        status = _NodeStatus(conditions=(_Condition("Ready", "Unknown"),))
+        return cls(_NodeMetadata(name, ""), _NodeSpec(unschedulable=True), status)
 
 
 def decode_pod(obj: KubeObject) -> Pod:
@@ -253,7 +268,7 @@ async def set_cordoned(client: Client, name: str, *, cordoned: bool, dry_run: bo
         name,
         body={"spec": {"unschedulable": cordoned or None}},
         content_type="application/merge-patch+json",
-        # A field manager of its own keeps the time of the cordon apart from the program's other writes.
+        # A field manager of its own keeps the cordon apart from the program's other writes.
         query={"fieldManager": "kube-informer-cordon"} | ({"dryRun": "All"} if dry_run else {}),
     )
     if node.spec.unschedulable != cordoned:
@@ -268,11 +283,8 @@ async def _node_request(client: Client, method: str, name: str, **more: Any) -> 
 async def _request(
     client: Client, method: str, resource: Resource, namespace: str | None, name: str, kind: type[T], **more: Any
 ) -> tuple[T, float]:
-    what, path, limit = (
-        f"{method} {resource.kind}".lower() + f" {name}",
-        resource.path(namespace, name),
-        timeouts.ONE_OBJECT,
-    )
+    what, path = f"{method} {resource.kind}".lower() + f" {name}", resource.path(namespace, name)
+    limit = client.request_seconds or timeouts.ONE_OBJECT
     with errors_as_api_error(what, limit):
         reply = await exchange(client.api, method, path, timeout=limit, on_unauthorized=client.on_unauthorized, **more)
     try:
@@ -296,8 +308,7 @@ class PodList:
 
 async def list_pods(client: Client, node: str) -> PodList:
     """Return the pods of a node, as they are now."""
-    pager = Pager(client.source(PODS, f"spec.nodeName={node}"), str(PODS))
-    pods, unreadable, token = [], {}, ""
+    pods, unreadable, version = [], {}, ""
 
     def add(item: Item[KubeObject] | Withheld) -> None:
         if isinstance(item, Withheld):
@@ -308,27 +319,57 @@ async def list_pods(client: Client, node: str) -> PodList:
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             unreadable[item.key] = str(error)
 
-    while True:
-        page = await pager.fetch(ListOptions(continue_token=token), add)
+    async for page in _pages(client, client.source(PODS, f"spec.nodeName={node}"), add):
+        version = page.resource_version
         if page.unidentifiable:
             unreadable["a pod"] = "it has no usable name"
-        if not (token := page.continue_token):
-            return PodList(pods, unreadable, page.resource_version)
+    return PodList(pods, unreadable, version)
+
+
+async def find_pods(client: Client, namespace: str, label_selector: str) -> list[Pod]:
+    """Return the readable pods of a namespace that have these labels, as they are now."""
+    pods = []
+    async for one in list_objects(client, PODS, label_selector=label_selector, namespace=namespace):
+        with suppress(msgspec.DecodeError, ValueError, RecursionError):
+            pods.append(decode_pod(one))
+    return pods
 
 
 async def list_objects(
-    client: Client, resource: Resource, field_selector: str = "", label_selector: str = ""
+    client: Client, resource: Resource, field_selector: str = "", label_selector: str = "", namespace: str | None = None
 ) -> AsyncIterator[KubeObject]:
     """Yield the readable objects of a resource, as they are now."""
-    pager, token = Pager(client.source(resource, field_selector, label_selector), str(resource)), ""
-    while True:
-        items: list[Item[KubeObject] | Withheld] = []
-        page = await pager.fetch(ListOptions(continue_token=token), items.append)
+    items: list[Item[KubeObject] | Withheld] = []
+    async for _ in _pages(client, client.source(resource, field_selector, label_selector, namespace), items.append):
         for item in items:
             if not isinstance(item, Withheld):
                 yield item.object
-        if not (token := page.continue_token):
+        items.clear()
+
+
+async def _pages(
+    client: Client, source: ApiListerWatcher, on_item: OnItem[KubeObject]
+) -> AsyncIterator[Page[KubeObject]]:
+    limit, all_pages = client.request_seconds, pages(source, ListOptions(), on_item)
+    while True:
+        try:
+            async with asyncio.timeout(limit):
+                page = await anext(all_pages, None)
+        except TimeoutError:
+            raise ApiError(f"list {source.resource}: no answer within {limit:g} s", reason="Timeout") from None
+        if page is None:
             return
+        yield page
+
+
+async def remove_pod(
+    client: Client, pod: PodRef, grace_period: int | None, *, delete: bool, dry_run: bool = False
+) -> Refusal | None:
+    """Evict a pod, or delete it past its budgets. Returns None if the server accepts that."""
+    send, limit = delete_pod if delete else post_eviction, client.request_seconds or timeouts.ONE_OBJECT
+    return await send(
+        client.api, pod, limit, dry_run=dry_run, grace_period=grace_period, on_unauthorized=client.on_unauthorized
+    )
 
 
 async def read_object(client: Client, resource: Resource, namespace: str | None, name: str) -> dict[str, Any]:

@@ -3,159 +3,30 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
-from attrs import define, field, frozen
+from attrs import define, field
 
-from eviction._backoff import needs_human
-from eviction._budget import MIN_GAP
-from eviction.drains.cluster import MAX_REFUSALS, Node, Pod, PodList
-from eviction.drains.progress import TERMINATING, NodeProgress
-from eviction.evict import BUDGET_KINDS, describe_refusal
-from eviction.pods import FINISHED, PodRef, is_daemon, losses, stays
-from eviction.refusal import UNANSWERED, Refusal, RefusalKind
-from informer.core.selectors import compile_label_selector, require_selector
+from eviction.drains.cluster import Node, Pod, PodList
+from eviction.drains.comebacks import Comebacks
+from eviction.drains.pod_state import LEAVING, PENDING, Event, Order, PodState, State
+from eviction.drains.progress import NodeProgress
+from eviction.drains.replicas import Replicas
+from eviction.drains.rules import Rules
+from eviction.pods import FINISHED
+from eviction.refusal import Refusal
+from informer.core.timers import EARLY
 
 _MAX_RETURNS: Final = 3
 _RETURNS: Final = (
     "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template"
 )
 _GOES_LAST: Final = "goes last, when the other pods are gone"
-_DAEMON: Final = "of a DaemonSet: ignore_daemonsets=True leaves it there"
-
-
-def require_flags(**flags: object) -> None:
-    """Refuse anything but True and False: the "false" of an environment variable would count as true."""
-    for name, flag in flags.items():
-        if flag not in (True, False):
-            raise TypeError(f"{name} is True or False, not {flag!r}")
-
-
-@frozen
-class Rules:
-    """The arguments of a drain that say which pods go, and how."""
-
-    force: bool
-    delete_emptydir_data: bool
-    selects: Callable[[Mapping[str, str]], bool]
-    grace_period: int | None
-    is_last: Callable[[Mapping[str, str]], bool]
-    ignore_daemonsets: bool
-
-    @classmethod
-    def of(
-        cls,
-        *,
-        force: bool,
-        delete_emptydir_data: bool,
-        pod_selector: str,
-        grace_period: int | None,
-        last: str = "",
-        ignore_daemonsets: bool = True,
-    ) -> Rules:
-        """Check the arguments."""
-        require_flags(force=force, delete_emptydir_data=delete_emptydir_data, ignore_daemonsets=ignore_daemonsets)
-        if grace_period is not None:
-            if type(grace_period) is not int or grace_period < 0:
-                raise ValueError(f"grace_period is whole seconds, or None for each pod's own, not {grace_period!r}")
-            grace_period = max(1, grace_period)  # with 0 the server deletes by force, without asking the kubelet
-        selects = compile_label_selector(require_selector("pod_selector", pod_selector))
-        is_last = compile_label_selector(last) if require_selector("last", last).strip() else lambda _labels: False
-        return cls(force, delete_emptydir_data, selects, grace_period, is_last, ignore_daemonsets)
-
-
-@define(eq=False)
-class PodState:
-    """One pod of the node. Times are on the drain's clock.
-
-    Attributes:
-        ref: Its latest state.
-        late: It came after the cordon and tolerates it.
-        returns: How often in a row its controller has answered an eviction with a new pod on this node.
-        controller_uid: See `Pod`.
-        retry_at: It is not asked to go before this time.
-        last: It goes when the others are gone.
-        objection: Why a person has to decide about it; empty if it may be evicted.
-        budgets: The names of the budgets whose headroom it needs.
-        waits_for: Why its budget does not let it go; empty if that is not known.
-        asked: An eviction was sent. From then on it is followed by its uid, whatever becomes of its labels.
-        taken_over: A webhook may have taken its last eviction over: no budget has refused that.
-        in_flight: An eviction is under way, or about to be sent.
-        refusal: The last refusal of its eviction.
-        answered_at: When a webhook or a budget last had its say about it.
-        failing_since: The first of the failures in a row that say nothing about the pod.
-        failed_at: The last of them.
-        unauthorized: Answers of 401 or 403 in a row.
-        leaving_since: When its eviction was accepted, or it was first seen terminating.
-        grace_ends: When its grace period is over.
-        finalizers: They hold it once it is terminating.
-        gone: It is no longer part of the drain.
-    """
-
-    ref: PodRef
-    late: bool
-    returns: int
-    controller_uid: str
-    retry_at: float
-    last: bool = False
-    objection: str = ""
-    budgets: frozenset[str] = frozenset()
-    waits_for: str = ""
-    asked: bool = False
-    taken_over: bool = False
-    in_flight: bool = False
-    refusal: Refusal | None = None
-    answered_at: float = -math.inf
-    failing_since: float = math.inf
-    failed_at: float = -math.inf
-    unauthorized: int = 0
-    leaving_since: float | None = None
-    grace_ends: float = math.inf
-    finalizers: tuple[str, ...] = ()
-    gone: bool = False
-
-    @property
-    def waits(self) -> bool:
-        """True until its eviction is accepted. The answer to a request under way is awaited in any case."""
-        return self.in_flight or (self.leaving_since is None and not self.gone)
-
-    @property
-    def held_by_webhook(self) -> bool:
-        """True if a webhook refused it last. It then waits for that, and not for its turn at a budget."""
-        return self.refusal is not None and self.refusal.kind is RefusalKind.WEBHOOK_WAIT
-
-    @property
-    def held_by_budget(self) -> bool:
-        """True if a budget refused it last."""
-        return self.refusal is not None and self.refusal.kind in BUDGET_KINDS
-
-    @property
-    def needs_human(self) -> bool:
-        """True if waiting does not get it evicted."""
-        if self.unauthorized:
-            return self.unauthorized >= MAX_REFUSALS
-        return bool(self.objection) or (self.refusal is not None and needs_human(self.refusal))
-
-    @property
-    def reason(self) -> str:
-        """Why it is still there."""
-        if self.leaving_since is not None:
-            return f"{TERMINATING}, with finalizers {' '.join(self.finalizers)}" if self.finalizers else TERMINATING
-        if self.objection or self.refusal is None:
-            return self.objection or self.waits_for or "not tried yet"
-        if self.waits_for and self.held_by_budget and not self.needs_human:
-            return self.waits_for
-        has_cause = self.refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED)
-        return describe_refusal(self.refusal) + (f": {self.refusal.message}" if has_cause else "")
-
-    def on_budgets(self, names: frozenset[str]) -> None:
-        """Note the budgets that it needs now. A refusal by other ones no longer counts."""
-        if names != self.budgets:
-            self.budgets, self.waits_for = names, ""
-            if self.held_by_budget:
-                self.refusal, self.retry_at = None, min(self.retry_at, self.answered_at + MIN_GAP)
+_STALLED_SECONDS: Final = 600.0
+"""Without a deadline, critical pods go when no other has for so long: the others may be waiting for just that."""
 
 
 @define(eq=False)
@@ -166,25 +37,39 @@ class NodeState:
         name: Of the node.
         rules: Of the drain.
         rank: At a budget, nodes take turns in this order.
+        began: When its drain began.
+        comebacks: Shared by all nodes.
+        replicas: Shared by all nodes.
+        ends_at: Its deadline.
         expected_by: Without a step or an answer by then, the node is passed over.
         node: As it was read before the last list.
         unreadable: The problem of each pod that cannot be read, by key.
-        staying_claims: The PersistentVolumeClaims of the listed pods that do not have to go.
+        staying_claims: The PersistentVolumeClaims of the listed pods that are not waited for.
+        going_claims: Those of all pods that have had to go.
     """
 
     name: str
     rules: Rules
     rank: int = 0
+    began: float = 0.0
+    comebacks: Comebacks = field(factory=Comebacks)
+    replicas: Replicas = field(factory=Replicas)
+    ends_at: float = math.inf
     expected_by: float = math.inf
     node: Node | None = None
     unreadable: Mapping[str, str] = field(factory=dict)
     staying_claims: frozenset[tuple[str, str]] = frozenset()
+    going_claims: set[tuple[str, str]] = field(factory=set)
     _pods: dict[str, PodState] = field(factory=dict)  # by uid
     _evicted: dict[str, str] = field(factory=dict)  # keys by uid
-    _returns: dict[str, int] = field(factory=dict)  # for the next pod of each controller
+    _evicted_at: float = -math.inf
+    _returns: Counter[object] = field(factory=Counter)  # evictions in a row that an app has answered with a pod here
+    _returned: dict[str, int] = field(factory=dict)  # that count when a pod came, by uid
     _listed_version: str = ""
     _server_ahead: float = 0.0  # the server's clock minus ours
     _held_events: list[tuple[Pod, float, bool]] | None = None
+
+    # ------------------------------------------------------------------ what happens
 
     @contextmanager
     def listing(self) -> Iterator[None]:
@@ -199,19 +84,22 @@ class NodeState:
 
     def on_list(self, node: Node, listed: PodList, now: float, *, server_ahead: float) -> None:
         """Replace the pods by a list that was made after `node` was read."""
+        uids = {pod.metadata.uid for pod in listed.pods}
+        readable_now = (pod.metadata.uid for pod in listed.pods if pod.key in self.unreadable)
+        self.comebacks.on_list(self.name, uids, now, old=readable_now)
         self._listed_version, self.unreadable = listed.resource_version, listed.unreadable
-        self._server_ahead = server_ahead
-        for uid in self._pods.keys() - {pod.metadata.uid for pod in listed.pods}:
-            self._drop(uid)
+        self.node, self._server_ahead = node, server_ahead
+        for uid in self._pods.keys() - uids:
+            self._drop(uid, now)
         for pod in listed.pods:
-            self._update(pod, node, now)
+            self._update(pod, now)
         for known in self._pods.values():
-            if not known.ref.terminating and known.retry_at <= now:  # its eviction was accepted, but had no effect
-                known.leaving_since = None
-        going = {uid for uid, known in self._pods.items() if not known.late}
+            if not known.ref.terminating and known.retry_at <= now:
+                known.move(Event.NO_EFFECT, now)
+        self._find_comebacks(now)
+        going = {uid for uid, pod in self._pods.items() if not (pod.state is State.STAYING or self._skipped(pod, now))}
         staying = (pod for pod in listed.pods if pod.metadata.uid not in going and pod.status.phase not in FINISHED)
         self.staying_claims = frozenset(claim for pod in staying for claim in pod.claims)
-        self.node = node
 
     def on_event(self, pod: Pod, now: float, *, gone: bool) -> bool:
         """Apply a watch event, unless the list is newer. Returns whether it concerns the drain."""
@@ -219,126 +107,169 @@ class NodeState:
             self._held_events.append((pod, now, gone))
             return False
         uid, version, listed = pod.metadata.uid, pod.metadata.resource_version, self._listed_version
-        if gone:
-            return self._drop(uid)
-        if self.node is None or (version.isdecimal() and listed.isdecimal() and int(version) <= int(listed)):
-            return False
         was_known = uid in self._pods
-        self._update(pod, self.node, now)
+        if gone:
+            self._drop(uid, now)
+        elif self.node is None or (version.isdecimal() and listed.isdecimal() and int(version) <= int(listed)):
+            return False
+        else:
+            self.comebacks.on_event(self.name, uid, now)
+            self._update(pod, now)
+        self._find_comebacks(now)
         return was_known or uid in self._pods
 
-    def on_attempt(self, pod: PodState) -> None:
+    def on_attempt(self, pod: PodState, now: float) -> None:
         """Note that an eviction is sent. Its effects may arrive before the answer: other labels, or a replacement."""
-        pod.asked = pod.taken_over = True
-        if pod.controller_uid:
-            self._returns[pod.controller_uid] = pod.returns + 1
+        pod.move(Event.SENT, now)
+        pod.attempts.sent_at, pod.attempts.kind = now, None
+        self.comebacks.on_attempt(pod)
+        self._returns[pod.app] = self._returned.get(pod.ref.uid, 0) + 1
 
     def on_answer(self, pod: PodState, refusal: Refusal | None, now: float) -> None:
         """Apply the answer to an eviction."""
         if refusal is None:
-            self._evicted[pod.ref.uid] = pod.ref.key
+            self._evicted[pod.ref.uid], self._evicted_at = pod.ref.key, now
+            self.replicas.on_evicted(now)
         if refusal is None or not refusal.blocks:
-            pod.refusal, pod.unauthorized = None, 0
-            pod.leaving_since = now if pod.leaving_since is None else pod.leaving_since
-            return
-        # Of several failures in a row the first is reported: their texts differ in ports and times.
-        if not (pod.refusal and refusal.kind is pod.refusal.kind is RefusalKind.TRANSIENT):
-            pod.refusal = refusal
-        pod.taken_over = not pod.held_by_budget
-        pod.unauthorized = pod.unauthorized + 1 if refusal.kind is RefusalKind.FORBIDDEN else 0
-        if refusal.kind not in UNANSWERED and not pod.unauthorized:
-            pod.answered_at = now
-        if pod.held_by_budget or pod.held_by_webhook:
-            pod.failing_since = math.inf
+            pod.attempts.clear()
+            self._end_request(pod, Event.ACCEPTED, now)
         else:
-            pod.failing_since, pod.failed_at = min(pod.failing_since, now), now
+            pod.attempts.on_refusal(refusal, now)
+            self._end_request(pod, Event.REFUSED, now)
 
-    def _drop(self, uid: str) -> bool:
+    def on_no_answer(self, pod: PodState, now: float) -> None:
+        """Note that an eviction was not sent, or was cancelled."""
+        if pod.in_flight:
+            self._end_request(pod, Event.NOT_SENT if pod.state is State.QUEUED else Event.REFUSED, now)
+
+    def close(self, now: float) -> None:
+        """Note that its drain is over."""
+        self.replicas.forget(self._pods.values(), now)
+
+    def _end_request(self, pod: PodState, event: Event, now: float) -> None:
+        """Move a pod on, and then by what was seen of it meanwhile."""
+        pod.move(event, now)
+        if pod.ref.uid in self._pods:
+            self._judge(pod, now)
+        else:
+            pod.move(Event.DROPPED, now)
+        self._find_comebacks(now)
+
+    def _drop(self, uid: str, now: float) -> None:
+        self._returned.pop(uid, None)
         if (known := self._pods.pop(uid, None)) is not None:
-            known.gone = True
-        return known is not None
+            known.move(Event.DROPPED, now)
 
-    def _update(self, pod: Pod, node: Node, now: float) -> None:
-        meta, rules, labels = pod.metadata, self.rules, pod.metadata.labels or {}
+    def _update(self, pod: Pod, now: float) -> None:
+        meta = pod.metadata
         known = self._pods.get(meta.uid)
-        followed = known is not None and (known.asked or known.leaving_since is not None)
-        refused_daemon = not rules.ignore_daemonsets and is_daemon(pod)
-        if not followed and ((stays(pod) and not refused_daemon) or not rules.selects(labels)):
-            self._drop(meta.uid)
+        # From the first request on, a pod is followed by its uid, whatever becomes of its labels.
+        followed = known is not None and (known.attempts.any or known.state in LEAVING)
+        if not followed and not self.rules.concerns(pod):
+            self._drop(meta.uid, now)
             return
         if known is None:
-            known = self._pods[meta.uid] = self._new(pod, node, now)
-        finished = pod.status.phase in FINISHED
-        if finished and known.ref.phase not in FINISHED and known.leaving_since is None:
-            known.refusal, known.retry_at = None, now  # no budget protects it any more, and no webhook has a reason to
-        known.ref, known.finalizers = pod.ref(), meta.finalizers or ()
+            known = self._add(pod, now)
+        if pod.status.phase in FINISHED and known.ref.phase not in FINISHED and known.state in PENDING:
+            known.attempts.clear()  # no budget protects it any more, and no webhook has a reason to
+            known.retry_at = now
+        known.pod, known.ref = pod, pod.ref()
         if not followed:
-            known.last = (pod.critical or rules.is_last(labels)) and not finished
-        if meta.deletion_timestamp is None:
-            # A webhook that takes an eviction over may orphan the pod. Behind a budget's refusal, a person has done it.
-            if not known.taken_over or known.objection:
-                lost = losses(pod, force=rules.force, delete_emptydir_data=rules.delete_emptydir_data)
-                objections = [_DAEMON] if refused_daemon else [f"{what}: {flag}=True evicts it" for what, flag in lost]
-                known.objection = _RETURNS if known.returns >= _MAX_RETURNS else "; ".join(objections)
-            return
-        if known.leaving_since is None:
-            known.leaving_since = now
-        # The timestamp is the end of the grace period, rounded down. Whatever the clocks say, it had begun by now.
-        known.grace_ends = min(known.grace_ends, meta.deletion_timestamp.timestamp() + 1 - self._server_ahead)
-        if meta.deletion_grace_period_seconds is not None:
-            known.grace_ends = min(known.grace_ends, now + meta.deletion_grace_period_seconds)
+            known.order = self.rules.order(pod)
+        if meta.deletion_timestamp is not None:
+            # The timestamp is the end of the grace period, rounded down. Whatever the clocks say, it had begun by now.
+            known.grace_ends = min(known.grace_ends, meta.deletion_timestamp.timestamp() + 1 - self._server_ahead)
+            if meta.deletion_grace_period_seconds is not None:
+                known.grace_ends = min(known.grace_ends, now + meta.deletion_grace_period_seconds)
+        self._judge(known, now)
 
-    def _new(self, pod: Pod, node: Node, now: float) -> PodState:
-        created = pod.metadata.creation_timestamp
-        since_cordon = -math.inf if created is None else created.timestamp() - node.cordoned_at
-        tolerates = pod.tolerates_cordon and node.spec.unschedulable
-        # A pod from before the cordon has not come back, however late it is seen: it was not bound, selected or readable.
-        older = -math.inf < since_cordon < 0
-        late = tolerates and not older and not is_daemon(pod) and (self.node is not None or since_cordon > 0)
-        returns = 0 if older else self._returns.get(pod.controller_uid, 0)
-        # Timestamps have whole seconds. After a restart, only a replacement from a later second is known to be late.
-        too_early = tolerates and abs(now + self._server_ahead - node.cordoned_at) < 1
-        return PodState(pod.ref(), late, returns, pod.controller_uid, now + 1 if too_early or returns else now)
+    def _add(self, pod: Pod, now: float) -> PodState:
+        known = self._pods[pod.metadata.uid] = PodState(pod, pod.ref(), pod.app, since=now, retry_at=now)
+        self.replicas.add(known)
+        self.going_claims.update(pod.claims)
+        if self._returns[pod.app] and self.comebacks.arrived_at(known) == now:
+            # It may be a replacement, which a watch can show before it shows the eviction's effect.
+            self._returned[pod.metadata.uid], known.retry_at = self._returns[pod.app], now + 1
+        return known
+
+    def _judge(self, known: PodState, now: float) -> None:
+        """Move a pod by what it looks like."""
+        if known.ref.terminating:
+            still_to_ask = known.state in PENDING and self.rules.shortens(known.pod) and not self._skipped(known, now)
+            known.move(Event.NO_OBJECTION if still_to_ask else Event.DELETION_SEEN, now)
+        # A webhook that takes an eviction over may orphan the pod. Behind a budget's refusal, a person has done it.
+        elif not known.attempts.may_take_effect or known.state is State.NEEDS_CONSENT:
+            keeps_returning = self._returned.get(known.ref.uid, 0) >= _MAX_RETURNS
+            known.objection = _RETURNS if keeps_returning else self.rules.objection(known.pod)
+            known.move(Event.OBJECTION if known.objection else Event.NO_OBJECTION, now)
+
+    def _find_comebacks(self, now: float) -> None:
+        for pod in self.pending():
+            if self.comebacks.may_stay(pod):
+                pod.move(Event.CAME_BACK, now)
+
+    # ------------------------------------------------------------------ what follows
 
     @property
     def unreachable(self) -> bool:
         """See `Node`."""
         return self.node is not None and self.node.unreachable
 
+    @property
+    def has_asked(self) -> bool:
+        """True once an eviction was sent."""
+        return bool(self._returns)
+
     def pending(self) -> list[PodState]:
         """Return the pods that still have to be evicted."""
-        return [pod for pod in self._pods.values() if pod.leaving_since is None and not pod.late]
-
-    def askable(self, now: float) -> list[PodState]:
-        """Return the pending pods, without those that go last while others are there."""
-        return [pod for pod in self.pending() if not pod.last] if self._has_others(now) else self.pending()
-
-    def _has_others(self, now: float) -> bool:
-        others = (pod for pod in self._pods.values() if not pod.last and not pod.late)
-        return bool(self.unreadable) or any(not self._unconfirmed(pod, now) for pod in others)
+        return [pod for pod in self._pods.values() if pod.state in PENDING]
 
     def leaving(self, now: float) -> list[PodState]:
         """Return the terminating pods that are waited for."""
-        going = (pod for pod in self._pods.values() if pod.leaving_since is not None and not pod.late)
-        return [pod for pod in going if not self._unconfirmed(pod, now)]
+        return [pod for pod in self._pods.values() if pod.state in LEAVING and now + EARLY < self.waited_until(pod)]
 
-    def _unconfirmed(self, pod: PodState, now: float) -> bool:
-        return pod.grace_ends <= now + 1e-3 and self.unreachable  # timers fire a little early
+    def waited_until(self, pod: PodState) -> float:
+        """Return when a terminating pod is no longer waited for."""
+        return pod.grace_ends + (0 if self.unreachable else self.rules.skip_after)
+
+    def _skipped(self, pod: PodState, now: float) -> bool:
+        return pod.grace_ends + self.rules.skip_after <= now + EARLY
+
+    def askable(self, now: float) -> list[PodState]:
+        """Return the pending pods, without those that have to let others go first."""
+        pending = self.pending()
+        if all(pod.order is Order.ORDINARY for pod in pending):
+            return pending
+        others = [pod for pod in pending + self.leaving(now) if pod.order is Order.ORDINARY]
+        moving = any(pod.state in LEAVING or pod.goes_by_itself(now) for pod in others)
+        waits = {
+            Order.ORDINARY: False,
+            Order.CRITICAL: moving and now + EARLY < self.critical_until(now),
+            Order.LAST: bool(others or self.unreadable),
+        }
+        return [pod for pod in pending if not waits[pod.order]]
+
+    def critical_until(self, now: float) -> float:
+        """Return when critical pods go at the latest."""
+        if self.ends_at < math.inf:
+            return (self.began + self.ends_at) / 2
+        graces = (pod.grace_ends for pod in self.leaving(now) if pod.grace_ends < math.inf)
+        return max([max(self.began, self._evicted_at) + _STALLED_SECONDS, *graces])
 
     def progress(self, now: float) -> NodeProgress:
         """Report the pods. It is never `done`: that takes a fresh list, which is the caller's to know."""
         pending, leaving, pods = self.pending(), self.leaving(now), self._pods.values()
-        in_the_way = [pod for pod in pending if pod.objection] or pending + leaving
-        held_back = set(pending) - set(self.askable(now))
+        objected = [pod for pod in pending if pod.state is State.NEEDS_CONSENT]
+        in_the_way, held_back = objected or pending + leaving, set(pending) - set(self.askable(now))
+        given_up = tuple(sorted(pod.ref.key for pod in {pod for pod in pods if pod.state in LEAVING} - set(leaving)))
         return NodeProgress(
             self.name,
             failed=any(pod.needs_human for pod in pending)
             or (bool(self.unreadable) and held_back.issuperset(in_the_way)),
-            blocked={
-                pod.ref.key: _GOES_LAST if pod in held_back and not pod.objection else pod.reason for pod in in_the_way
-            }
+            blocked={pod.ref.key: _GOES_LAST if pod in held_back and not objected else pod.reason for pod in in_the_way}
             | {key: f"cannot be read: {problem}" for key, problem in self.unreadable.items()},
             evicted=tuple(self._evicted.values()),
-            left=tuple(sorted(pod.ref.key for pod in pods if pod.late)),
-            unconfirmed=tuple(sorted(pod.ref.key for pod in pods if self._unconfirmed(pod, now))),
+            left=tuple(sorted(pod.ref.key for pod in pods if pod.state is State.STAYING)),
+            unconfirmed=given_up if self.unreachable else (),
+            skipped=() if self.unreachable else given_up,
         )

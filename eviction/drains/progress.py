@@ -23,18 +23,20 @@ class NodeProgress:
 
     Attributes:
         node: Its name.
-        done: It is cordoned, every pod that had to go is gone, and the wait for volumes is over. Never true in a dry run.
+        done: It is cordoned, and nothing more is waited for. Without `strict`, it may still have what `left`, `unconfirmed`,
+            `skipped` and `volumes` name. Never true in a dry run.
         failed: Waiting does not help: time is up, or a person has to act.
         problem: The trouble of the node as a whole, such as "time is up" or a failed request; empty if there is none.
         blocked: The pods in the way, terminating ones included, each with the reason.
         evicted: The pods that this drain has evicted; in a dry run, those that it would evict.
-        left: The pods that came after the cordon and tolerate it. They stay, since they would come back.
+        left: The pods that replace evicted ones and tolerate the cordon. They stay, since they would come back again.
         unconfirmed: The pods of an unreachable node whose grace period is over. They may still be running.
         dry_run: Nothing was changed.
         requeue: When to call `Drainer.step` again, unless `wake` comes first. Not part of equality.
         volumes: The volumes that are still attached once the pods are gone. If it is `done`, they are no longer waited for.
         detaching: The pods are gone, and only volumes are waited for.
-        timed_out: It has failed because time is up.
+        timed_out: It has failed because time is up; in a dry run, only because of pods that it would wait for in vain.
+        skipped: The terminating pods that `skip_wait_for_delete_timeout` gave up on. They may still be running.
     """
 
     node: str
@@ -50,12 +52,13 @@ class NodeProgress:
     volumes: tuple[str, ...] = ()
     detaching: bool = False
     timed_out: bool = field(default=False, eq=False)
+    skipped: tuple[str, ...] = ()
 
     def __getstate__(self) -> Mapping[str, object]:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        later = {"volumes": (), "detaching": False, "timed_out": False}  # than the first pickles
+        later = {"volumes": (), "detaching": False, "timed_out": False, "skipped": ()}  # than the first pickles
         for name, value in {**later, **state}.items():
             object.__setattr__(self, name, value)
 
@@ -84,25 +87,31 @@ class NodeProgress:
             listed(blocked(leaving=True), "not gone yet"),
             listed(self.left, "left, which came after the cordon and would come back"),
             listed(self.unconfirmed, "unconfirmed, since the node is unreachable"),
-            listed(self.volumes, "still attached" if self.done else "not detached yet", "volume"),
+            listed(self.skipped, "skipped, still terminating long after the grace period"),
+            listed(self.volumes, "not detached yet" if self.detaching else "still attached", "volume"),
         )
         return f"{self.node}: {'; '.join(filter(None, parts)) or 'no pod to evict'}"
 
 
-def drained(progress: NodeProgress, *, warn: bool = True) -> NodeProgress:
-    """Return the last report of a node whose pods are gone, and warn of what it leaves behind."""
+def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeProgress:
+    """Return the last report of a node that has nothing more to wait for. What it leaves behind is a warning, or a failure."""
     progress = evolve(progress, done=True, failed=False, detaching=False, requeue=Requeue.DONE)
-    if warn and (progress.unconfirmed or progress.left or progress.volumes or progress.problem):
+    if not (progress.unconfirmed or progress.skipped or progress.left or progress.volumes or progress.problem):
+        return progress
+    if strict:
+        problem = "; ".join(filter(None, ("not safe to switch off", progress.problem)))
+        return evolve(progress, done=False, failed=True, problem=problem)
+    if warn:
         _log.warning("%s", progress.message)
     return progress
 
 
-def timed_out(progress: NodeProgress) -> NodeProgress:
+def timed_out(progress: NodeProgress, *, strict: bool = False) -> NodeProgress:
     """Return the report for a drain whose deadline found it in this state."""
-    if progress.detaching:
-        return drained(progress)
+    if progress.detaching and not strict:
+        return drained(progress, strict=False)
     problem = "; ".join(filter(None, ("time is up", progress.problem)))
-    return evolve(progress, failed=True, timed_out=True, problem=problem, requeue=Requeue.DONE)
+    return evolve(progress, failed=True, timed_out=True, detaching=False, problem=problem, requeue=Requeue.DONE)
 
 
 @frozen

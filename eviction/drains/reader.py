@@ -10,6 +10,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from eviction.drains import cluster
+from eviction.drains.cluster import Node
 from eviction.drains.node_state import NodeState
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.volumes import NodeVolumes
@@ -29,6 +30,7 @@ class NodeReader:
     Attributes:
         state: Gets the node and its pods.
         volumes: None if they are not waited for.
+        existed: The node was there when its drain began, so it may be deleted without failing that.
         stale: The next step has to read.
         failures: The reads that have failed since one succeeded.
         emptied_at: Since when the reads have found no pod that has to go; None if the last one found some.
@@ -40,6 +42,7 @@ class NodeReader:
     _client: cluster.Client
     state: NodeState
     volumes: NodeVolumes | None = None
+    existed: bool = False
     stale: bool = True
     failures: cluster.Failures = field(factory=cluster.Failures)
     emptied_at: float | None = None
@@ -59,7 +62,7 @@ class NodeReader:
         empty = not (leaving or state.pending() or state.unreadable)
         if self.stale or (empty and (self.emptied_at is None or self.detached)):
             return now
-        since = min((pod.leaving_since or now for pod in leaving), default=self.emptied_at or now)
+        since = min((pod.since for pod in leaving), default=self.emptied_at or now)
         if empty or not (self._watched and watched):
             # Poll: about ten nodes a second at most, and less often the longer a pod takes.
             due = self._read_at + min(max(1, nodes / 10, (self._read_at - since) / 10), _SLOW_POLL_SECONDS)
@@ -68,16 +71,16 @@ class NodeReader:
             due = max(self._read_at, since) + (_SLOW_POLL_SECONDS if all(pod.ref.terminating for pod in leaving) else 5)
         else:
             due = self._read_at + _SLOW_POLL_SECONDS if state.unreadable else math.inf
-        return min(due, max(pod.grace_ends for pod in leaving)) if leaving and state.unreachable else due
+        return min(due, max(map(state.waited_until, leaving), default=math.inf))
 
     async def read(self, *, watched: bool, may_cordon: bool) -> NodeProgress | None:
-        """Cordon the node if need be, then list its pods. Returns the last report if the node is gone."""
+        """Cordon the node if need be, then list its pods. Returns the last report if there is no such node, or another of its name."""
         was_stale = self.stale
         self.stale, self.detached, self._watched = False, False, watched
         try:
             return await self._read(may_cordon=may_cordon)
         except ApiError as error:
-            if cluster.is_missing(self.state.name, error):
+            if cluster.is_missing(self.state.name, error) and not self.existed:
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
             self.stale |= was_stale
@@ -90,8 +93,8 @@ class NodeReader:
 
     async def _read(self, *, may_cordon: bool) -> NodeProgress | None:
         state = self.state
-        node, server_time = await cluster.read_node(self._client, state.name)
-        if state.node is not None and state.node.metadata.uid != node.metadata.uid:
+        node, server_time = await self._read_node()
+        if state.node is not None and node.metadata.uid not in (state.node.metadata.uid, ""):
             problem = "the node was replaced by a new one of the same name"
             return evolve(state.progress(_now()), failed=True, problem=problem, requeue=Requeue.after(1))
         if not node.spec.unschedulable:
@@ -112,6 +115,17 @@ class NodeReader:
             self.emptied_at = _now()
         return None
 
+    async def _read_node(self) -> tuple[Node, float]:
+        try:
+            found = await cluster.read_node(self._client, self.state.name)
+        except ApiError as error:
+            if not (self.existed and cluster.is_missing(self.state.name, error)):
+                raise
+            self.volumes, self.attached, self.volume_problem = None, (), ""  # they went with the machine
+            return Node.deleted(self.state.name), -math.inf  # without the server's time, grace periods count from now
+        self.existed = True
+        return found
+
     async def read_volumes(self, seconds: float) -> None:
         """Find what is still attached, if the last read has found no pod that has to go."""
         node = self.state.node
@@ -125,7 +139,7 @@ class NodeReader:
         self.volume_problem = "volumes not checked: no answer"
         try:
             async with asyncio.timeout(seconds):
-                found = await self.volumes.attached(node, self.state.staying_claims)
+                found = await self.volumes.attached(node, self.state.staying_claims, self.state.going_claims)
         except ApiError as error:
             self.volume_problem = f"volumes not checked: {error}"
         except TimeoutError:
@@ -137,13 +151,14 @@ class NodeReader:
         finally:
             self._read_at = _now()
 
-    async def _cordon(self) -> tuple[cluster.Node, float]:
-        self._cordoned_at = [time for time in self._cordoned_at if time > _now() - 60]
+    async def _cordon(self) -> tuple[Node, float]:
+        self._cordoned_at = [at for at in self._cordoned_at if at > _now() - 60]
         if len(self._cordoned_at) >= _CORDONS_PER_MINUTE:
             raise ApiError("another program keeps uncordoning the node", reason=cluster.UNDONE)
         if self.state.node is not None:
             _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
-            self.state.node = None  # the pods that have come meanwhile came before this cordon
+            self.state.node = None
+        self.state.comebacks.forget(self.state.name)  # the pods that have come meanwhile came before this cordon
         answer = await cluster.set_cordoned(self._client, self.state.name, cordoned=True)
         self._cordoned_at.append(_now())
         return answer

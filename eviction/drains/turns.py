@@ -8,8 +8,9 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from eviction._budget import Budget, Place, unprotected
-from eviction.drains.budget_queue import PATIENCE_SECONDS, BudgetQueue, Claim, Decision, decide
-from eviction.drains.node_state import NodeState, PodState
+from eviction.drains.budget_queue import BudgetQueue, Claim, Decision, decide
+from eviction.drains.node_state import NodeState
+from eviction.drains.pod_state import PATIENCE_SECONDS, PodState
 from eviction.drains.watches import last_state
 from eviction.evict import describe_refusal
 from eviction.metrics import EvictionMetrics
@@ -21,9 +22,17 @@ Groups = dict[Place | None, list[PodState]]
 """The pods of a node by the budget whose headroom they need; under None those that need no turn."""
 
 
-class _Known(NamedTuple):
+class KnownBudget(NamedTuple):
+    """A budget, and why waiting does not open it; empty if it may."""
+
     budget: Budget
-    trouble: str  # why waiting does not open it
+    trouble: str
+
+    @classmethod
+    def read(cls, raw: dict[str, Any], api_version: str) -> KnownBudget:
+        """Read a PodDisruptionBudget."""
+        budget = Budget.read(raw, api_version=api_version)
+        return cls(budget, _trouble(budget, raw))
 
 
 class Turns:
@@ -46,7 +55,7 @@ class Turns:
     ) -> None:
         self._wake, self._on_closed, self._on_unused, self._metrics = wake, on_closed, on_unused, metrics
         self._loop = asyncio.get_running_loop()
-        self._budgets: dict[str, dict[str, _Known]] = {}  # by namespace and name
+        self._budgets: dict[str, dict[str, KnownBudget]] = {}  # by namespace and name
         self._groups: dict[str, Groups] = {}
         self._unread: dict[str, tuple[NodeState, float]] = {}  # and since when
         self._timers: dict[Place, asyncio.TimerHandle] = {}
@@ -63,14 +72,14 @@ class Turns:
 
     def join(self, state: NodeState) -> None:
         """Put each pod of a node into the queue of its budget. About one with several, the server is asked."""
-        groups: Groups = {}
-        for pod in state.askable(self._loop.time()):
+        for pod in state.pending():
             ref = pod.ref
             known = () if unprotected(ref) else self._budgets.get(ref.namespace, {}).values()
-            names = [budget.name for budget, _ in known if budget.selects(ref) and not budget.spares(ref)]
-            pod.on_budgets(frozenset(names))
-            place = (ref.namespace, names[0]) if len(names) == 1 and not pod.held_by_webhook else None
-            groups.setdefault(place, []).append(pod)
+            pod.on_budgets({one.name: trouble for one, trouble in known if one.selects(ref) and not one.spares(ref)})
+        groups: Groups = {}
+        for pod in state.askable(self._loop.time()):
+            takes_turns = len(pod.budgets) == 1 and not pod.attempts.held_by_webhook
+            groups.setdefault((pod.ref.namespace, min(pod.budgets)) if takes_turns else None, []).append(pod)
         self._regroup(state, groups)
         self._stop_expecting(state)
 
@@ -109,12 +118,11 @@ class Turns:
         place = namespace, name = raw["metadata"]["namespace"], raw["metadata"]["name"]
         before, after = self._budgets.get(namespace, {}).pop(name, None), None
         if isinstance(change, Added | Updated):
-            budget = Budget.read(raw, api_version=api_version)
-            after = self._budgets.setdefault(namespace, {})[name] = _Known(budget, _trouble(budget, raw))
+            after = self._budgets.setdefault(namespace, {})[name] = KnownBudget.read(raw, api_version)
             if queue := self.queues.get(place):
                 for counted in read(raw, "status", "disruptedPods") or ():
                     queue.uncounted.pop(counted, None)
-                if self._metrics is not None and budget.headroom and queue.probe_at is not None:
+                if self._metrics is not None and after.budget.headroom and queue.probe_at is not None:
                     self._metrics.released(place)
         same_spec = isinstance(change, Updated) and read(change.old, "spec") == read(raw, "spec")
         if not (before and after and same_spec and before.budget.spares_unready == after.budget.spares_unready):

@@ -9,7 +9,7 @@ import asyncio
 import hashlib
 import logging
 import math
-from collections.abc import Collection
+from collections.abc import Set
 from typing import Any, Final
 
 from attrs import define, field, frozen
@@ -95,22 +95,24 @@ class NodeVolumes:
     _attachments: Attachments
     _began: float
     _seen: set[str] = field(factory=set)  # attachments that may still exist
+    _in_use: set[str] = field(factory=set)  # all that the node's status has had
     _listed: bool = False
     _claims: dict[tuple[str, str], set[str]] = field(factory=dict)  # the names that the volume of each goes by
 
     def on_node(self, node: Node) -> None:
         """Remember the volumes in a node's status, since they leave it too early."""
         self._seen |= _in_status(node).keys()
+        self._in_use |= _in_status(node).keys()
 
-    async def attached(self, node: Node, staying: Collection[tuple[str, str]]) -> Attached:
-        """Return what is attached now, apart from the volumes of these claims.
+    async def attached(self, node: Node, staying: Set[tuple[str, str]], going: Set[tuple[str, str]]) -> Attached:
+        """Return what is attached now, given the claims of the pods that stay and of those that had to go.
 
         Raises:
             ApiError: A request failed, and is worth repeating.
         """
         async with self._attachments.slots:
             found = await self._find(node)
-            return await self._without_staying(found, node, staying)
+            return await self._without_staying(found, node, staying, len(going - staying))
 
     async def _find(self, node: Node) -> dict[str, str]:
         """Return the attached volumes, by the name of their attachment."""
@@ -128,9 +130,9 @@ class NodeVolumes:
         return found
 
     async def _without_staying(
-        self, found: dict[str, str], node: Node, staying: Collection[tuple[str, str]]
+        self, found: dict[str, str], node: Node, staying: Set[tuple[str, str]], going: int
     ) -> Attached:
-        unknown, refusal = 0, None
+        unknown, refusal, in_use = 0, None, set(self._in_use)
         for claim in staying if found else ():
             try:
                 stays = await self._names_of(claim, node.metadata.name)
@@ -139,7 +141,11 @@ class NodeVolumes:
                     unknown, refusal = unknown + 1, error
                 continue
             found = {name: volume for name, volume in found.items() if stays.isdisjoint((name, volume))}
-        return Attached(tuple(sorted(found.values())), unknown, refusal)
+            in_use -= stays
+        # A claim that may not be read need not have an attached volume: NFS has none. So each claim of a pod that had to go is
+        # taken to have one first. A volume that has left the node's status is being detached, whoever had it.
+        may_stay = min(unknown, max(0, len(in_use) - going), len(found.keys() & _in_status(node).keys()))
+        return Attached(tuple(sorted(found.values())), may_stay, refusal)
 
     async def _names_of(self, claim: tuple[str, str], node: str) -> set[str]:
         if claim not in self._claims:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import aiohttp
@@ -101,12 +101,13 @@ async def test_a_terminating_pod_is_left_alone(api: FakeApi) -> None:
     assert api.calls == []
 
 
-async def test_silence_ends_in_time(api: FakeApi) -> None:
+@pytest.mark.parametrize("limit", [20, timedelta(seconds=20)])
+async def test_silence_ends_in_time(api: FakeApi, limit: float | timedelta) -> None:
     """When the server never answers, it should give up after the timeout and call the outcome unknown."""
     api.answers["web-0"] = lambda: asyncio.sleep(3600)
     loop = asyncio.get_running_loop()
     began = loop.time()
-    result = await evict(api, pod("web-0"), timeout=20)
+    result = await evict(api, pod("web-0"), timeout=limit)
     assert loop.time() - began == 20
     assert result.refusal == Refusal(K.TRANSIENT, "no answer within 20 s: the pod may or may not be on its way out")
 

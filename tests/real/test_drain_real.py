@@ -15,13 +15,13 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError, EvictionThrottle, NodeProgress, drain, uncordon
+from eviction import DrainError, EvictionThrottle, NodeProgress, cordon, drain, uncordon
 from informer import InformerOptions, Resource
 from informer.controller import Manager
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS
 from tests.clients import CLIENTS
 from tests.docs.pages import DOCS, page, tables
-from tests.real.clusters import GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.clusters import GIVE_UP_SECONDS, Cluster
 from tests.real.draining import NODES, PODS, Pool, record
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
@@ -134,17 +134,58 @@ async def test_cancelled_and_begun_again(pool: Pool) -> None:
 
 
 async def test_a_pod_that_tolerates_the_cordon(pool: Pool) -> None:
-    """When the scheduler puts the replacement on the cordoned node, a drain that knows nothing of the first should leave it."""
+    """When a pod has landed on a node after its cordon, it should be evicted, and only its replacement be left."""
     (node,) = await pool.nodes(1)
-    await pool.app("web", 1, tolerations=[{"operator": "Exists"}])
-    assert len((await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS)).nodes[node].evicted) == 1
+    await cordon(pool.cluster.client, node)
+    await asyncio.sleep(1.1)  # timestamps have whole seconds
+    await pool.app("web", 1, tolerations=[{"operator": "Exists"}], stops_after="never")
+    (first,) = await pool.pods(node)
 
-    async def is_back() -> bool:
-        return bool(await pool.pods(node))
+    async def stop_once_replaced(progress: NodeProgress) -> None:
+        if progress.left and progress.blocked:
+            await pool.cluster.request("DELETE", f"{PODS.path(*first.split('/'))}?gracePeriodSeconds=0")
 
-    await wait_until(is_back)
-    again = (await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS)).nodes[node]
-    assert (again.evicted, again.left) == ((), tuple(await pool.pods(node)))
+    result = await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS, on_progress=stop_once_replaced)
+    assert (result.nodes[node].evicted, result.nodes[node].left) == ((first,), tuple(await pool.pods(node)))
+
+
+async def test_grace_and_deletion(pool: Pool) -> None:
+    """When a pod terminates for an hour and one has a closed budget, the first should be shortened and the second deleted."""
+    api, (node,) = pool.cluster.client, await pool.nodes(1)
+    await pool.app("slow", 1, stops_after="never", terminationGracePeriodSeconds=3600)
+    (slow,) = await pool.pods(node)
+    await pool.app("db", 1)
+    await pool.budget("db", 0)
+    await cordon(api, node)
+    await pool.cluster.request("DELETE", PODS.path(*slow.split("/")))
+    gate = (await drain(api, node, dry_run=True)).nodes[node]
+    assert (gate.failed, "even with all its pods ready" in str(gate)) == (True, True)
+    assert len((await drain(api, node, dry_run=True, disable_eviction=True)).nodes[node].evicted) == 1
+    assert len(await pool.pods(node)) == 2
+    await drain(
+        api, node, pod_selector="app=slow", grace_period=1, skip_wait_for_delete_timeout=1, timeout=GIVE_UP_SECONDS
+    )
+    assert (await pool.cluster.request("GET", PODS.path(*slow.split("/"))))["metadata"][
+        "deletionGracePeriodSeconds"
+    ] == 1
+    result = await drain(api, node, disable_eviction=True, skip_wait_for_delete_timeout=1, timeout=GIVE_UP_SECONDS)
+    assert result.nodes[node].skipped == tuple(await pool.pods(node)) == (slow,)
+
+
+async def test_a_node_that_is_deleted(pool: Pool) -> None:
+    """When a node and then its pod are deleted while the pod waits for its budget, the drain should succeed."""
+    (node,) = await pool.nodes(1)
+    await pool.app("db", 1)
+    await pool.budget("db", 0)
+    pods = [*await pool.pods(node)]
+
+    async def scale_in(_: NodeProgress) -> None:
+        if pods:
+            await pool.cluster.request("DELETE", NODES.path(None, node))
+            await pool.cluster.request("DELETE", f"{PODS.path(*pods.pop().split('/'))}?gracePeriodSeconds=0")
+
+    result = await drain(pool.cluster.client, node, timeout=GIVE_UP_SECONDS, strict=True, on_progress=scale_in)
+    assert str(result) == f"{node}: drained"
 
 
 async def test_an_unreachable_node(pool: Pool, caplog: pytest.LogCaptureFixture) -> None:

@@ -33,14 +33,21 @@ class _Behaviour:
     stops_after: float | None
     replace: Callable[[], object] | None
     app: str
+    grace: int
     webhook: str
     detach: Callable[[], object] | None
+
+
+def _is_stateful(pod: dict[str, Any]) -> bool:
+    """A StatefulSet replaces a pod only once it is gone."""
+    return any(owner["kind"] == "StatefulSet" for owner in pod["metadata"].get("ownerReferences", ()))
 
 
 class _Webhooks(FakeEvictions):
     server: Simulation
 
     async def __call__(self, call: SubresourceCall) -> tuple[int, Any]:
+        self.server.graces[call.name] = call.body["deleteOptions"].get("gracePeriodSeconds")
         if call.request.query.get("dryRun") or self.server.admit(call.name):
             return await super().__call__(call)
         return 201, {"kind": "Status", "apiVersion": "v1", "status": "Success", "code": 201}
@@ -53,6 +60,7 @@ class Simulation(FakeApiServer):
         evicted: Time, node and name of each pod that was evicted.
         asked: Time and name for each eviction that reached the webhooks.
         removed: When each pod was gone.
+        graces: The grace period that the last eviction of each pod asked for.
         attached: The node of each volume that is not detached yet.
     """
 
@@ -61,6 +69,7 @@ class Simulation(FakeApiServer):
         self.evictions = _Webhooks(self, budgets)
         self.asked: list[tuple[float, str]] = []
         self.removed: dict[str, float] = {}
+        self.graces: dict[str, int | None] = {}
         self.attached: dict[str, str] = {}
         self.evicted: list[tuple[float, str, str]] = []
         self.later = asyncio.get_running_loop().call_later
@@ -105,13 +114,16 @@ class Simulation(FakeApiServer):
         owner: str = "ReplicaSet",
         stops_after: float | None = 0.5,
         comes_back: bool = False,
+        moves_to: tuple[str, float | None] | None = None,
+        grace: int = GRACE,
         webhook: str = "",
         detaches_after: float | None = None,
         **spec: Any,
     ) -> str:
         """Create a running pod, and return its name. The owner "Node" makes a static one.
 
-        With `detaches_after` it has a volume of its own name. For `webhook`, see `admit`.
+        With `detaches_after` it has a volume of its own name. `moves_to` is the node of its replacement, and when that
+        is ready. For `webhook`, see `admit`.
         """
         name = f"{app}-{next(self._numbers)}"
         meta: dict[str, Any] = {"name": name, "labels": {"app": app}}
@@ -125,9 +137,30 @@ class Simulation(FakeApiServer):
             detach = self.attach(node, name, detaches_after)
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
         self.create(PODS, {"metadata": meta, "spec": {"nodeName": node, **spec}, "status": status})
-        again = (lambda: self.pod(node, app, comes_back=True, **spec)) if comes_back else None
-        self._behaviours[name] = _Behaviour(stops_after, again, app, webhook, detach)
+        again = (lambda: self.pod(node, app, owner=owner, comes_back=True, **spec)) if comes_back else None
+        if moves_to is not None:
+            again = partial(self._replace, *moves_to, app, owner, spec)
+        self._behaviours[name] = _Behaviour(stops_after, again, app, grace, webhook, detach)
         return name
+
+    def _replace(self, node: str, ready_after: float | None, app: str, owner: str, spec: dict[str, Any]) -> None:
+        """Create a replacement. Without a node, it is one that the scheduler finds no place for."""
+        name = self.pod(node, app, owner=owner, **spec)
+        starting = {"type": "Ready" if node else "PodScheduled", "status": "False"}
+        self.patch(PODS, name, {"status": {"conditions": [starting]}})
+        if ready_after is not None:
+            self.later(
+                ready_after, self.patch, PODS, name, {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+            )
+
+    def ready(self, app: str) -> int:
+        """Return the number of an app's pods that serve."""
+        return sum(
+            pod["metadata"]["labels"] == {"app": app}
+            and "deletionTimestamp" not in pod["metadata"]
+            and {"type": "Ready", "status": "True"} in pod["status"]["conditions"]
+            for pod in self.objects(PODS)
+        )
 
     def attach(self, node: str, volume: str, detaches_after: float) -> Callable[[], object]:
         """Attach a volume, and return the function that begins to detach it. It leaves the node's status at once then."""
@@ -190,6 +223,11 @@ class Simulation(FakeApiServer):
         if app not in self._allowed:
             made = budget(app, {"app": app}, allowed=max_unavailable, healthy=100, expected=100)
             self.create(self.evictions.budgets, made)
+            # Stands for the healthy pods on other nodes.
+            owner = {"apiVersion": "v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": True}
+            meta = {"name": f"{app}-elsewhere", "labels": {"app": app}, "ownerReferences": [owner]}
+            status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+            self.create(PODS, {"metadata": meta, "spec": {"nodeName": "elsewhere"}, "status": status})
         self._allowed[app] = max_unavailable
         self._count(app, 0)
 
@@ -207,22 +245,29 @@ class Simulation(FakeApiServer):
             return
         pod, behaviour = self.get(PODS, name), self._behaviours[name]
         meta = pod["metadata"]
-        if "deletionTimestamp" in meta:
+        grace, again = self.graces.get(name) or behaviour.grace, "deletionTimestamp" in meta
+        if again and grace >= meta["deletionGracePeriodSeconds"]:
             return
-        ends = virtual.now() + timedelta(seconds=GRACE)
-        meta |= {"deletionTimestamp": f"{ends:%Y-%m-%dT%H:%M:%SZ}", "deletionGracePeriodSeconds": GRACE}
+        ends = virtual.now() + timedelta(seconds=grace)
+        meta |= {"deletionTimestamp": f"{ends:%Y-%m-%dT%H:%M:%SZ}", "deletionGracePeriodSeconds": grace}
         self.store(pod)
+        if again:
+            self.later(grace, self.remove, name)
+            return
         self.evicted.append((self.elapsed, pod["spec"]["nodeName"], name))
         self._count(behaviour.app, 1)
         if (seconds := self._replaced_after.get(behaviour.app, READY_AFTER)) is not None:
             self.later(seconds, self._count, behaviour.app, -1)
         if behaviour.stops_after is not None:
             self.later(behaviour.stops_after, self.remove, name)
-        if behaviour.replace is not None:
+        if behaviour.replace is not None and not _is_stateful(pod):
             behaviour.replace()
 
     def remove(self, pod: str) -> None:
+        stateful = _is_stateful(self.get(PODS, pod))
         super().delete(PODS, pod)
+        if stateful and (replace := self._behaviours[pod].replace):
+            self.later(0.1, replace)
         self.removed[pod] = self.elapsed
         if detach := self._behaviours[pod].detach:
             detach()

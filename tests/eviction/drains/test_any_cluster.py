@@ -151,16 +151,17 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
     except DrainError as error:
         result = error.result
     event(f"done: {result.done}")
+    if scene.restarts:  # a new call evicts the pod that came back during an earlier one
+        may_go |= {name for _, name in server.asked if name not in kinds}
     assert server.elapsed - began <= scene.timeout + 0.001, "no end by the deadline"
     assert {name for _, _, name in server.evicted} <= may_go, "evicted a pod that had to stay"
     assert {name for _, name in server.asked} <= may_go, "asked a pod that had to stay"
     assert not any(one.method == "DELETE" for one in server.requests)
     for at, name in server.asked:
-        if kinds.get(name) == "critical" and not scene.restarts and (node := homes[name]) != "n2":
-            others = {one for one in may_go if homes.get(one) == node and kinds[one] not in ("critical", "tolerating")}
-            assert all(server.removed.get(one, math.inf) <= at for one in others), (
-                "a critical pod went before its client"
-            )
+        if kinds.get(name) == "critical" and not (scene.restarts or scene.outages) and at < scene.timeout / 2:
+            others = {one for one in may_go if homes.get(one) == homes[name] != "n2" and kinds[one] != "critical"}
+            leaving = {one for since, _, one in server.evicted if since < at < server.removed.get(one, math.inf)}
+            assert not others & leaving, "a critical pod went while its client was leaving"
     assert len(server.requests) < 600, "a busy loop"
     if scene.timeout == 600:
         assert {name for name, node in result.nodes.items() if not node.done} == hopeless, str(result)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -10,20 +11,19 @@ from hypothesis import strategies as st
 from eviction import PodRef
 from eviction._budget import Budget
 from eviction.drains.budget_queue import BudgetQueue, Claim, decide
-from eviction.drains.node_state import NodeState, PodState, Rules
+from eviction.drains.node_state import NodeState
+from eviction.drains.pod_state import PENDING, Attempts, PodState, State
 
 NOW = 100.0
-RULES = Rules.of(force=False, delete_emptydir_data=False, pod_selector="", grace_period=None)
+RULES: Any = None
 PODS = st.builds(
     PodState,
+    pod=st.none(),
     ref=st.just(PodRef(name="web", namespace="default", uid="u")),
-    late=st.just(False),
-    returns=st.just(0),
-    controller_uid=st.just(""),
+    app=st.none(),
+    state=st.sampled_from([State.WAITING] * 4 + [State.ASKING, State.TERMINATING]),
     retry_at=st.sampled_from([0, 0, 0, NOW + 1]),
-    in_flight=st.sampled_from([False] * 5 + [True]),
-    answered_at=st.sampled_from([-math.inf, 50, 60]),
-    leaving_since=st.sampled_from([None] * 5 + [90]),
+    attempts=st.builds(Attempts, answered_at=st.sampled_from([-math.inf, 50, 60])),
 )
 
 
@@ -47,7 +47,7 @@ def test_any_queue(
     assert repr((queue, budget)) == before
 
     asked = [pod for pods in decision.ask.values() for pod in pods]
-    waiting = [pod for pods in nodes for pod in pods if pod.waits and not pod.in_flight]
+    waiting = [pod for pods in nodes for pod in pods if pod.state in PENDING and not pod.in_flight]
     in_flight = sum(pod.in_flight for pods in nodes for pod in pods)
     assert all(pod in waiting and pod.retry_at <= NOW for pod in asked)
     if headroom:
@@ -56,7 +56,7 @@ def test_any_queue(
             ahead = sum(pod in waiting for earlier in nodes[:rank] for pod in earlier)
             ready = sum(pod in waiting and pod.retry_at <= NOW for pod in pods)
             assert len(decision.ask.get(f"n{rank}", ())) == max(0, min(ready, room - ahead))
-    elif not (needs_all and all(pod.answered_at == -math.inf for pod in asked)):
+    elif not (needs_all and all(pod.attempts.answered_at == -math.inf for pod in asked)):
         assert len(asked) <= (probe_at <= NOW and not in_flight)
     if waiting and not asked and not in_flight:
         assert NOW < min([decision.recheck_at, *decision.due.values()]) < math.inf

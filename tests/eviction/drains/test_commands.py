@@ -69,7 +69,7 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
     nodes = server.nodes(2)
     server.pod("n0")
     server.faults.add(match("patch", NODES, name="n1"), faults.Delay(5))
-    server.later(4.9, server.pod, "n1")
+    server.later(4.9, server.pod, "n1", "db")
     await drain(api, nodes)
     assert [time for time, _, _ in server.evicted] == [5, 5]
 
@@ -273,6 +273,7 @@ async def test_bad_arguments(server: Simulation, api: Any) -> None:
         with pytest.raises((TypeError, ValueError), match="name"):
             await drain(api, bad)
     options = {"timeout": "10m", "grace_period": -1, "force": "false", "pod_selector": {"a": "b"}, "on_progress": 1}
+    options |= {"parallel": -1, "strict": 1.5, "request_timeout": "5s", "skip_wait_for_delete_timeout": -1}
     for name, bad in {**options, "dry_run": "false", "throttle": 30, "metrics": CollectorRegistry()}.items():
         with pytest.raises((TypeError, ValueError), match=name):
             await drain(api, "n0", **{name: bad})
@@ -319,16 +320,13 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
     assert sum(20 < one.time - began < 249 for one in server.requests) == 8
 
 
-@pytest.mark.parametrize("trouble", ["hangs", "fails", "deleted"])
+@pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_trouble_at_the_head_of_a_queue(server: Simulation, api: Any, trouble: str) -> None:
     """When the first node of a budget cannot use its turn, the next one should get it within seconds."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, *_ = [server.pod(node) for node in nodes * 2]
-    if trouble == "deleted":
-        server.later(1, server.delete, NODES, "n0")
-    else:
-        server.faults.add(match("create", name=first), BROKEN if trouble == "fails" else faults.NoAnswer(), times=None)
+    server.faults.add(match("create", name=first), BROKEN if trouble == "fails" else faults.NoAnswer(), times=None)
     assert (await failure(api, nodes, timeout=10)).result.nodes["n1"].done
 
 
@@ -338,7 +336,7 @@ async def test_two_drains_at_once(server: Simulation, api: Any) -> None:
     for node in server.nodes(3) * 2:
         server.pod(node)
     await asyncio.gather(drain(api, ["n0", "n1"]), drain(api, ["n2", "n1"]))
-    assert (server.elapsed, len(server.objects(PODS))) == (10.5, 0)
+    assert (server.elapsed, len(server.evicted)) == (10.5, 6)
 
 
 @pytest.mark.parametrize("observed", [0, 1])
@@ -408,7 +406,7 @@ async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> 
     held, *_ = [server.pod(node) for node in nodes * 3]
     server.evictions.deny("migrating", when=lambda pod: pod["metadata"]["name"] == held)
     server.later(50, server.evictions.allow)
-    await drain(api, nodes)
+    await drain(api, nodes, retry_interval=30)
     assert [time for time, _, _ in server.evicted] == [0, 2, 4, 6, 8, 60]
     assert server.refused == 2
 
@@ -431,16 +429,6 @@ async def test_no_right_to_read_budgets(
 
 
 # ---------------------------------------------------------------- pods that are not waited for
-
-
-@pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
-async def test_a_pod_that_tolerates_the_cordon(server: Simulation, api: Any, tolerations: Any) -> None:
-    """When a pod comes back because it tolerates the cordon, it should be reported and left, by the next drain too."""
-    server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
-    server.later(1.2, lambda: server.pod("n0", "other", tolerations=[{"operator": "Exists", "effect": "NoExecute"}]))
-    for _ in range(2):
-        result = await drain(api, "n0", timeout=100)
-        assert (result.nodes["n0"].left, server.on("n0")) == (("default/web-1",), ["web-1"])
 
 
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
@@ -486,7 +474,7 @@ async def test_a_dry_run(server: Simulation, api: Any) -> None:
     assert (server.resource_version, server.elapsed, result.done) == (version, 0, False)
     assert str(result) == (
         "n0: 1 pod would be evicted: default/web-0; 2 pods not evicted: default/bare-2 (without a controller: force=True"
-        " evicts it), default/db-1 (disruption budget db allows no disruption)\nn9: the node does not exist"
+        f" evicts it), default/db-1 (disruption budget db allows no disruption {NEVER})\nn9: the node does not exist"
     )
 
 

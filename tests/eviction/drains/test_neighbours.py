@@ -38,7 +38,7 @@ from .test_commands import BROKEN, NEVER, failure, logged
 async def test_a_webhook_takes_over(server: Simulation, api: Any, webhook: str, selector: str) -> None:
     """When a webhook strips a pod of labels and owner and deletes it later, it should be asked once and waited for."""
     server.pod(*server.nodes(1), webhook=webhook)
-    await drain(api, "n0", pod_selector=selector, timeout=100)
+    await drain(api, "n0", pod_selector=selector, timeout=100, retry_interval=30)
     assert (server.elapsed, server.on("n0"), len(server.asked)) == (DELETED_AFTER + 0.5, [], 1)
 
 
@@ -91,7 +91,7 @@ async def by_hand(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: 
         pods = factory.informer(PODS)
         await index.follow(factory.informer(BUDGETS)).wait_for_sync()
         await pods.add_handler(on_change=wake).wait_for_sync()
-        while everywhere := pods.lister.list():
+        while everywhere := [pod for pod in pods.lister.list() if pod["spec"]["nodeName"] in nodes]:
             woken.clear()
             delays = []
             for node in nodes:

@@ -1,0 +1,426 @@
+"""Scenes in which kubectl finishes, or keeps an app alive, or takes a flag, on the virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from eviction import Drainer, NodeProgress, drain
+from eviction.drains.pod_state import MOVES, Event, State
+from eviction.drains.volumes import CLAIMS
+from informer import InformerFactory
+from informer.testing import faults, match
+from informer.testing.eviction import BUDGETS, budget
+
+from .simulation import EVICTION, GRACE, NODES, PODS, TOLERATES, Simulation
+from .test_commands import BROKEN, failure, logged
+
+CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
+
+
+def test_the_table_of_moves() -> None:
+    """When the table is followed, each state should be reached, and each but the last be left again."""
+    assert set(MOVES) == set(Event)
+    assert {follows for _, follows in MOVES.values()} == set(State)
+    assert {state for ends, _ in MOVES.values() for state in ends} == set(State) - {State.GONE}
+
+
+def fewest_ready(server: Simulation, app: str) -> list[int]:
+    """Return a list that gets the number of an app's ready pods just after each eviction."""
+    counts: list[int] = []
+    admit = server.admit
+
+    def counting(name: str) -> bool:
+        server.later(0.001, lambda: counts.append(server.ready(app)))
+        return admit(name)
+
+    server.admit = counting  # type: ignore[method-assign]
+    return counts
+
+
+# ---------------------------------------------------------------- pods that tolerate the cordon
+
+
+@pytest.mark.parametrize("arrives_at", [0, 6], ids=["before the drain", "during it"])
+@pytest.mark.parametrize("app", ["web", "operator"])
+async def test_a_pod_that_came_after_the_cordon(server: Simulation, api: Any, arrives_at: int, app: str) -> None:
+    """When a tolerating pod replaces none that the drain has evicted, it should have to go, also under a closed budget."""
+    server.nodes(1)
+    server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
+    server.budget(app, 0)
+    server.pod("n0", tolerations=TOLERATES, stops_after=9)
+    server.later(2 + arrives_at, lambda: server.pod("n0", app, tolerations=TOLERATES))
+    await asyncio.sleep(5)
+    node = (await failure(api, "n0")).result.nodes["n0"]
+    assert (f"default/{app}-1" in node.blocked, node.left) == (True, ())
+
+
+@pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
+async def test_a_pod_that_comes_back(server: Simulation, api: Any, tolerations: Any) -> None:
+    """When an evicted pod's replacement tolerates the cordon, it should be left, but no second pod of its app."""
+    server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
+    server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
+    node = (await drain(api, "n0", timeout=100)).nodes["n0"]
+    assert (node.evicted, node.left, server.on("n0")) == (
+        ("default/web-0", "default/web-2"),
+        ("default/web-1",),
+        ["web-1"],
+    )
+
+
+@pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
+async def test_steps_after_a_pod_has_come_back(server: Simulation, api: Any, owner: str) -> None:
+    """When an operator goes on with a drained node, it should leave the replacement, until the node is used again."""
+    server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
+    async with InformerFactory(api) as factory:
+        drainer = Drainer(factory, wake=lambda _: None)
+        for pause in (0.55, 1, 1, 700, 1):
+            progress = await drainer.step("n0")
+            await asyncio.sleep(pause)
+        assert (progress.done, progress.left, len(server.evicted)) == (True, ("default/web-1",), 1)
+        server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
+        await asyncio.sleep(1)
+        assert (await drainer.step("n0")).evicted == ("default/web-1",)
+
+
+@pytest.mark.parametrize("parallel", [None, 1])
+async def test_pods_that_land_on_a_finished_node(server: Simulation, api: Any, parallel: int | None) -> None:
+    """When pods land on a node that was done early, the result should name the replacement, and the other be evicted."""
+    nodes = server.nodes(2)
+    server.pod("n0", "db")
+    server.budget("web", 0)
+    server.pod("n1", moves_to=("n0", 0), tolerations=TOLERATES)
+    server.later(3, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
+    server.later(5, server.budget, "web", 1)
+    node = (await drain(api, nodes, parallel=parallel)).nodes["n0"]
+    assert (node.evicted, node.left, server.on("n0")) == (
+        ("default/db-0", "default/debug-2"),
+        ("default/web-3",),
+        ["web-3"],
+    )
+
+
+async def test_a_finished_node_that_is_used_again(server: Simulation, api: Any) -> None:
+    """When the caller uncordons a node as soon as it is done, the end of the drain should leave it alone."""
+    server.pod(server.nodes(2)[1], stops_after=9)
+    server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    server.later(4, server.pod, "n0", "db")
+    await drain(api, ["n0", "n1"])
+    assert (server.cordoned("n0"), server.on("n0")) == (False, ["db-1"])
+
+
+# ---------------------------------------------------------------- critical pods
+
+
+@pytest.mark.parametrize("may_read_budgets", [True, False])
+async def test_a_budget_that_goes_with_a_critical_pod(server: Simulation, api: Any, may_read_budgets: bool) -> None:
+    """When a closed budget is deleted once a critical pod has gone, the drain should finish, after the ordinary pods."""
+    server.budget("engine", 0)
+    engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
+    client = server.pod("n0", stops_after=7)
+    if not may_read_budgets:
+        server.forbid(BUDGETS)
+
+    def on_progress(_: NodeProgress) -> None:
+        if plugin in server.removed and server.objects(BUDGETS):
+            server.delete(BUDGETS, "engine")
+
+    await asyncio.wait_for(drain(api, "n0", on_progress=on_progress), 20)
+    assert [(at, name) for at, _, name in server.evicted][:2] == [(0, client), (7, plugin)]
+    assert engine in server.removed
+
+
+@pytest.mark.parametrize(
+    ("options", "asked_at"),
+    [({"timeout": 100}, 50), ({"timeout": None}, 600), ({"timeout": 100, "critical_last": False}, 0)],
+)
+async def test_a_critical_pod_beside_a_slow_budget(server: Simulation, api: Any, options: Any, asked_at: int) -> None:
+    """When another pod waits for a budget that could open, a critical pod should wait, but not for ever."""
+    server.budget("web", 1, replaced_after=None)
+    for node in server.nodes(1) * 2:
+        server.pod(node)
+    dns = server.pod("n0", "dns", **CRITICAL)
+    with suppress(Exception):
+        await asyncio.wait_for(drain(api, "n0", **options), 700)
+    assert [at for at, _, name in server.evicted if name == dns] == [pytest.approx(asked_at)]
+
+
+async def test_last_is_strict(server: Simulation, api: Any) -> None:
+    """When a pod is named as last, it should stay beside a closed budget until time is up, though a critical one goes."""
+    server.budget("web", 0)
+    server.pod(*server.nodes(1))
+    storage, dns = server.pod("n0", "storage", **CRITICAL), server.pod("n0", "dns", **CRITICAL)
+    await failure(api, "n0", last="app=storage")
+    assert (storage in server.on("n0"), dns in server.on("n0")) == (True, False)
+
+
+# ---------------------------------------------------------------- replicas on several nodes
+
+
+@pytest.mark.parametrize("nodes", [2, 12])
+@pytest.mark.parametrize(
+    ("owner", "ready_after", "seconds"), [("ReplicaSet", 3, 13), ("ReplicaSet", 25, 35), ("StatefulSet", 3, 24)]
+)
+async def test_one_replica_stays_ready(
+    server: Simulation, api: Any, nodes: int, owner: str, ready_after: int, seconds: int
+) -> None:
+    """When all replicas of an app without a budget are on drained nodes, the last should wait until a replacement is ready."""
+    names, ready = server.nodes(nodes), fewest_ready(server, "web")
+    for name in names:
+        server.pod(name, owner=owner, stops_after=10, moves_to=("spare", ready_after))
+    await drain(api, names)
+    assert (min(ready), server.elapsed) == (1, pytest.approx(seconds, abs=1))
+
+
+@pytest.mark.parametrize(
+    ("moves_to", "options", "asked_at"),
+    [
+        (None, {}, 12),
+        (("", None), {}, 12),
+        (("spare", None), {}, 72),
+        (("spare", None), {"timeout": 50}, 25),
+        (None, {"timeout": GRACE + 9}, 7),
+        (None, {"keep_one_ready": False}, 0),
+    ],
+    ids=["none", "no place", "never ready", "half the timeout", "time for the grace period", "turned off"],
+)
+async def test_a_replacement_that_does_not_come(
+    server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
+) -> None:
+    """When no replacement gets ready, the last replica should go all the same, and in time."""
+    for name in server.nodes(2):
+        server.pod(name, stops_after=10, moves_to=moves_to)
+    await drain(api, ["n0", "n1"], **options)
+    assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
+
+
+async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
+    """When an app has a ready pod on another node, or all on one, none should wait."""
+    for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
+        server.pod(node, app)
+    await drain(api, server.nodes(3)[:2])
+    assert server.elapsed == 0.5
+
+
+async def test_a_deployment_in_a_rollout(server: Simulation, api: Any) -> None:
+    """When the two replicas belong to two revisions of a Deployment, one should wait, and say why."""
+    heard: list[NodeProgress] = []
+    for node in server.nodes(2):
+        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": f"web-{node}", "uid": node, "controller": True}
+        server.edit(server.pod(node), labels={"app": "web", "pod-template-hash": node}, ownerReferences=[owner])
+    await drain(api, ["n0", "n1"], on_progress=heard.append)
+    assert any("(the last ready pod of Deployment web: waits for a replacement" in one.message for one in heard)
+
+
+async def test_a_replica_that_never_stops(server: Simulation, api: Any) -> None:
+    """When a replica outlasts its grace period, that should not hold up the node of the other."""
+    server.nodes(2)
+    server.pod("n0", stops_after=None)
+    server.pod("n1")
+    assert (await failure(api, ["n0", "n1"], timeout=20)).result.nodes["n1"].done
+
+
+async def test_parallel(server: Simulation, api: Any) -> None:
+    """When only two nodes may be drained at a time, all should be cordoned first, and the others say that they wait."""
+    nodes = server.nodes(7)
+    for node in nodes:
+        server.pod(node, node, stops_after=10)
+    result = (await failure(api, nodes, parallel=2, timeout=25)).result
+    assert [(at, node) for at, node, _ in server.evicted] == list(zip([0, 0, 10, 10, 20, 20], nodes, strict=False))
+    assert (str(result.nodes["n6"]), server.cordoned("n6")) == ("n6: time is up; cordoned, waits for its turn", True)
+
+
+# ---------------------------------------------------------------- budgets that change, or may not be read
+
+
+@pytest.mark.parametrize("may_read_budgets", [True, False])
+@pytest.mark.parametrize("seconds", [0.5, 4.5])
+async def test_two_budgets_for_a_moment(server: Simulation, api: Any, seconds: float, may_read_budgets: bool) -> None:
+    """When a pod has two budgets while they are swapped, it should go within a second of the end of that."""
+    server.pod(*server.nodes(1))
+    server.budget("web", 1)
+    server.create(BUDGETS, budget("old", {"app": "web"}, allowed=0))
+    server.later(seconds, server.delete, BUDGETS, "old")
+    if not may_read_budgets:
+        server.forbid(BUDGETS)
+    await drain(api, "n0")
+    assert server.evicted[0][0] == seconds + 0.5
+
+
+async def test_a_budget_that_vanishes_in_the_server(server: Simulation, api: Any) -> None:
+    """When the 404 is about the budget, the pod should be asked again, and not be taken for gone."""
+    server.pod(*server.nodes(1))
+    status = {
+        "kind": "Status",
+        "code": 404,
+        "details": {"name": "osd", "group": "policy", "kind": "poddisruptionbudgets"},
+    }
+    server.faults.add(EVICTION, faults.Answer(404, json.dumps(status)))
+    await drain(api, "n0")
+    assert (server.elapsed, server.on("n0")) == (1.5, [])
+
+
+@pytest.mark.parametrize(("obstacle", "seconds"), [("budget", 15.5), ("webhook", 10.5)])
+async def test_with_the_rights_of_kubectl(server: Simulation, api: Any, obstacle: str, seconds: float) -> None:
+    """When no watch tells when a pod may go, it should be asked every five seconds."""
+    for node in server.nodes(1) * 4:
+        server.pod(node)
+    server.forbid(BUDGETS)
+    if obstacle == "budget":
+        server.budget("web", 1)
+    else:
+        server.evictions.deny("later", code=429)
+        server.later(8, server.evictions.allow)
+    await drain(api, "n0", timeout=60)
+    assert server.elapsed == seconds
+
+
+@pytest.mark.parametrize(
+    ("state", "options", "failed", "seconds"),
+    [
+        ("never opens", {}, True, 0),
+        ("never opens", {"strict": True, "timeout": 60}, True, 0),
+        ("unreadable", {}, True, 0),
+        ("unreadable", {"strict": True, "timeout": 60}, False, 10),
+        ("opens", {}, False, 0),
+        ("opens", {"strict": True}, True, 0),
+        ("opens", {"strict": True, "timeout": 7}, True, 5),
+        ("opens", {"strict": True, "timeout": 60}, False, 10),
+    ],
+)
+async def test_a_dry_run_as_a_gate(
+    server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
+) -> None:
+    """When a budget is closed, a dry run should fail unless it is known to be able to open; a strict one unless it does."""
+    server.pod(*server.nodes(1))
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
+    server.later(8, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
+    if state == "unreadable":
+        server.forbid(BUDGETS)
+    node = (await drain(api, "n0", dry_run=True, **options)).nodes["n0"]
+    assert (node.failed, node.timed_out, server.elapsed, server.evicted) == (failed, failed, seconds, [])
+
+
+# ---------------------------------------------------------------- flags
+
+
+@pytest.mark.parametrize(("grace_period", "asked"), [(30, 1), (3600, 0), (None, 0)])
+async def test_a_pod_that_is_terminating_already(
+    server: Simulation, api: Any, grace_period: int | None, asked: int
+) -> None:
+    """When a terminating pod has a longer grace period than the drain, that should be shortened, without `force`."""
+    server.delete(PODS, server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None))
+    with suppress(TimeoutError):
+        await asyncio.wait_for(drain(api, "n0", grace_period=grace_period), 40)
+    assert (len(server.asked), len(server.removed)) == (asked, asked)
+
+
+async def test_disable_eviction(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When eviction is disabled, it should delete past a closed budget, by uid, and say so; a dry run should delete nothing."""
+    server.budget("web", 0)
+    pod = server.pod(*server.nodes(1))
+    uid = server.get(PODS, pod)["metadata"]["uid"]
+    assert (await drain(api, "n0", disable_eviction=True, dry_run=True)).nodes["n0"].evicted == (f"default/{pod}",)
+    assert server.on("n0") == [pod]
+    await drain(api, "n0", disable_eviction=True, grace_period=0)
+    assert (server.on("n0"), server.asked, server.lists(BUDGETS)) == ([], [], [])
+    last = [one for one in server.requests if one.method == "DELETE"][-1]
+    assert json.loads(last.body) == {"preconditions": {"uid": uid}, "gracePeriodSeconds": 1}
+    assert ["budgets are bypassed" in line for line in logged(caplog)] == [True, True]
+
+
+async def test_skip_wait_for_delete_timeout(server: Simulation, api: Any) -> None:
+    """When a pod outlasts its grace period by the given time, it should be named, and neither it nor its volume waited for."""
+    pod = server.pod(*server.nodes(1), stops_after=None, detaches_after=1)
+    for _ in range(2):
+        node = (await drain(api, "n0", skip_wait_for_delete_timeout=20)).nodes["n0"]
+        assert (node.skipped, server.elapsed) == ((f"default/{pod}",), pytest.approx(GRACE + 20, abs=1))
+
+
+@pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), EVICTION, match("list", PODS)])
+async def test_request_timeout(server: Simulation, api: Any, which: Any) -> None:
+    """When two requests get no answer within the limit, they should be repeated."""
+    server.pod(*server.nodes(1))
+    server.faults.add(which, faults.NoAnswer(), times=2)
+    await drain(api, "n0", request_timeout=2, timeout=15)
+
+
+# ---------------------------------------------------------------- what a drained node may still have
+
+
+@pytest.mark.parametrize(
+    ("pod", "options", "text"),
+    [
+        ({"detaches_after": 900}, {"volume_timeout": 5}, "not safe to switch off; 1 volume still attached"),
+        ({"detaches_after": 900}, {"timeout": 5}, "time is up; 1 volume still attached"),
+        ({"comes_back": True, "tolerations": TOLERATES}, {}, "not safe to switch off; 1 pod left"),
+        (
+            {"comes_back": True, "tolerations": TOLERATES, "owner": "StatefulSet"},
+            {},
+            "not safe to switch off; 1 pod left",
+        ),
+        ({"stops_after": None}, {"skip_wait_for_delete_timeout": 1}, "not safe to switch off; 1 pod skipped"),
+        ({"stops_after": None}, {}, "not safe to switch off; 1 pod unconfirmed"),
+    ],
+)
+async def test_strict(server: Simulation, api: Any, pod: Any, options: Any, text: str) -> None:
+    """When a pod or a volume may still be on the node, a strict drain should fail."""
+    server.pod(*server.nodes(1), **pod)
+    server.report("n0", "Unknown" if "unconfirmed" in text else "True")
+    assert f"n0: {text}" in str(await failure(api, "n0", strict=True, **options))
+
+
+async def test_strict_with_nothing_left(server: Simulation, api: Any) -> None:
+    """When a tolerating pod does not come back, and the only volume belongs to a DaemonSet, a strict drain should succeed."""
+    server.pod(*server.nodes(1), tolerations=TOLERATES)
+    server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
+    assert str(await drain(api, "n0", strict=True)) == "n0: drained"
+
+
+@pytest.mark.parametrize("restart_at", [0, 2])
+async def test_a_claim_without_an_attachment(server: Simulation, api: Any, restart_at: int) -> None:
+    """When claims may not be read and a DaemonSet has one for NFS, the disk of an evicted pod should be waited for."""
+    server.pod(*server.nodes(1), "db", detaches_after=5)
+    server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
+    server.forbid(CLAIMS)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(drain(api, "n0"), restart_at)
+    assert (str(await drain(api, "n0")), server.attached) == ("n0: drained", {})
+
+
+@pytest.mark.parametrize(
+    "deleted_at", [1, 11, 14], ids=["before its turn", "while its pod ends", "while its volume detaches"]
+)
+async def test_a_node_that_is_deleted(server: Simulation, api: Any, deleted_at: int) -> None:
+    """When a node is deleted during its drain, it should be done once its pods are gone."""
+    server.nodes(2)
+    server.pod("n0", "db", stops_after=10)
+    server.pod("n1", stops_after=2, detaches_after=900 if deleted_at > 12 else None)
+    server.later(deleted_at, server.delete, NODES, "n1")
+    assert str(await drain(api, ["n0", "n1"], parallel=1, strict=True)) == "n0: drained\nn1: drained"
+    assert (server.on("n1"), server.elapsed) == ([], max(12, deleted_at))
+
+
+async def test_cancelled_in_the_first_step(server: Simulation, api: Any) -> None:
+    """When a drain is cancelled before a node's first report, a last one should tell which pods were asked."""
+    first, second = server.pod(*server.nodes(1)), server.pod("n0")
+    server.faults.add(match("create", name=second), faults.NoAnswer())
+    heard: list[NodeProgress] = []
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(drain(api, "n0", on_progress=heard.append), 2)
+    assert [(one.evicted, one.blocked) for one in heard] == [
+        ((f"default/{first}",), {f"default/{second}": "asked, and may be on its way out"})
+    ]
+
+
+async def test_replicas_that_cannot_be_listed(server: Simulation, api: Any) -> None:
+    """When the look for a replacement fails, the last replica should wait as for one that is starting."""
+    for name in server.nodes(2):
+        server.pod(name)
+    server.faults.add(lambda request: "labelSelector" in request.query, BROKEN, times=None)
+    await drain(api, ["n0", "n1"], timeout=20)
+    assert [at for at, _ in server.asked] == [0, pytest.approx(10)]
