@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import itertools
 import logging
 import math
@@ -31,6 +30,7 @@ from eviction.metrics import EvictionMetrics
 from eviction.requeue import Requeue
 from eviction.throttle import EvictionThrottle
 from informer.core.changes import Change, Quarantined, Removed
+from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.timers import EARLY
 from informer.informers.factory import InformerFactory
@@ -127,7 +127,7 @@ class Drainer:
             raise TypeError(
                 f"a Drainer needs an InformerFactory, such as manager.factory, not {type(factory).__name__}"
             )
-        if not callable(wake) or inspect.iscoroutinefunction(wake):
+        if not callable(wake) or is_asynchronous(wake):
             raise TypeError("wake must be a plain function that takes a node's name, such as controller.add")
         for name, given, kind in (("throttle", throttle, EvictionThrottle), ("metrics", metrics, EvictionMetrics)):
             if given is not None and not isinstance(given, kind):

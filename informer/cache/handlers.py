@@ -21,6 +21,7 @@ from informer.cache.state import Delta, ListDeltas
 from informer.core._aio import BackgroundTasks, TimeSlice
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import ErrorLog, InformerError, SyncError
+from informer.core.functions import require_takes
 from informer.core.quarantined import QuarantinedObject
 
 _log = logging.getLogger("informer.handlers")
@@ -301,35 +302,6 @@ def _caller() -> Handler[Any] | None:
     reference, number = _current_call.get() or (lambda: None, 0)
     handler = reference()
     return None if handler is None or not handler.is_in_call(number) else handler
-
-
-def require_takes(function: Callable[..., object] | None, count: int, what: str) -> None:
-    """Refuse a function that cannot be called with so many arguments: now, and not at the first change.
-
-    Raises:
-        TypeError: it takes fewer, or more, or keyword arguments only; or it is no function.
-    """
-    if function is None:
-        return
-    if not callable(function):
-        raise TypeError(f"{what} must be a function, not {type(function).__name__}; pass it without calling it")
-    try:
-        signature = inspect.signature(function)
-    except (ValueError, TypeError):  # some builtins have none
-        return
-    try:
-        signature.bind(*[None] * count)
-    except TypeError as error:
-        name = getattr(function, "__qualname__", type(function).__name__)
-        raise TypeError(
-            f"{what} is called with {count} positional argument{'s' * (count > 1)}, and {name}{signature}"
-            f" does not take that: {error}"
-        ) from None
-
-
-def is_asynchronous(function: Callable[..., object]) -> bool:
-    """True for a coroutine function, and for an object whose `__call__` is one."""
-    return any(inspect.iscoroutinefunction(f) for f in (function, getattr(function, "__call__", None)))  # noqa: B004 - not a test of whether it can be called
 
 
 def _call_plainly(function: Callable[..., object], arguments: tuple[Any, ...]) -> object:

@@ -32,10 +32,11 @@ class Lister(Generic[T]):
     namespace that is not among them raises NotFollowedError.
     """
 
-    def __init__(self, resource: Resource, caches: Mapping[str, Cache[T]]) -> None:
+    def __init__(self, resource: Resource, caches: Mapping[str, Cache[T]], namespace: str = "") -> None:
         self._resource = resource
         self._caches = caches  # by namespace; the informer adds and removes them, perhaps in another thread
         self._only = caches.get("")  # unless the informer was made for several namespaces
+        self._namespace = namespace  # that of `_only`, unless it has all
 
     def _followed(self) -> dict[str, Cache[T]]:
         """The caches, without those of namespaces that are still being added."""
@@ -51,13 +52,16 @@ class Lister(Generic[T]):
         caches = self._followed()
         if namespace is not None and self._only is None:
             if namespace not in caches:
-                followed = ", ".join(sorted(caches)) or "no namespace"
-                raise NotFollowedError(f"{self._resource} is followed in {followed}, and not in {namespace!r}")
+                raise self._not_followed(namespace, caches)
             caches = {namespace: caches[namespace]}
         if late := [name for name, cache in caches.items() if not cache.synced]:
             where = "" if self._only else f" in {', '.join(late)}"
             raise NotSyncedError(f"{self._resource} is not synced yet{where}; await wait_for_sync() before reading")
         return [cache.state for cache in caches.values()]
+
+    def _not_followed(self, namespace: str, followed: Collection[str]) -> NotFollowedError:
+        names = ", ".join(sorted(followed)) or "no namespace"
+        return NotFollowedError(f"{self._resource} is followed in {names}, and not in {namespace!r}")
 
     @property
     def synced(self) -> bool:
@@ -108,9 +112,13 @@ class Lister(Generic[T]):
 
         Raises:
             IncompleteError: with `require_complete`, naming the withheld keys in scope.
+            NotFollowedError: the informer does not follow this namespace. One that was made for a single namespace raises it
+                only with `require_complete`, and is empty elsewhere.
             NotSyncedError: before the first sync.
             ValueError: `label_selector` is not a label selector.
         """
+        if require_complete and namespace and self._only is not None and self._namespace not in {"", namespace}:
+            raise self._not_followed(namespace, [self._namespace])
         states = self._states(namespace or None)
         if require_complete:
             _require_complete(states, namespace, label_selector)

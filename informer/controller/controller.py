@@ -14,7 +14,6 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
 from eviction.requeue import Requeue
-from informer.cache.handlers import is_asynchronous
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, is_gone, require_awaitable
@@ -38,6 +37,7 @@ from informer.core.errors import (
     NotSyncedError,
     QuarantinedError,
 )
+from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.tasks import TaskGroup

@@ -14,9 +14,8 @@ from typing import Any, Self, TypeVar
 
 from attrs import evolve
 
-from informer.cache.handlers import require_takes
 from informer.client.connection import connect
-from informer.client.http.api_client import find_api_client
+from informer.client.http.api_client import find_api_client, server_of
 from informer.client.lister_watcher import CallsApi
 from informer.controller._metrics import ControllerMetrics, count_leader
 from informer.controller.controller import Controller, Reconcile
@@ -29,7 +28,9 @@ from informer.controller.signals import on_signals
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.controller.writes.writer import KindLookup, Writer
+from informer.core import logs
 from informer.core._aio import plain
+from informer.core.functions import require_takes
 from informer.core.tasks import TaskGroup, create_task
 from informer.health.probes import liveness, readiness
 from informer.informers.factory import InformerFactory
@@ -368,7 +369,8 @@ class Manager:
                 f"enter the manager first: async with Manager({self.name!r}, …) as manager; or await start()"
             )
         self._running = True
-        work = create_task(self._lead_and_work(), name=f"controllers of {self.name}")
+        with logs.working_for(server_of(self._api)):
+            work = create_task(self._lead_and_work(), name=f"controllers of {self.name}")
         # Not below, since this may be cancelled again while it waits there.
         work.add_done_callback(lambda _: self._ended.set())
         stopping = create_task(self._stopping.wait())

@@ -63,6 +63,8 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
             ValueError: the text is not JSON, or has no usable name.
         """
         head = metadata.read_head(raw)
+        if head is None and not (raw_json.text_problem(raw) or raw_json.json_problem(raw)):
+            head = metadata.read_head_tolerant(raw)  # as an informer reads it, such as with `labels: null`
         if head is None or not head.name:
             size = len(raw)
             del raw  # it may be a Secret's, and some loggers print the local variables of a traceback

@@ -17,6 +17,7 @@ from informer.core.resource import Resource
 from informer.core.tasks import create_task
 from informer.degraded.quarantine import Quarantine, Transition
 from informer.degraded.validator import Validator
+from informer.listerwatcher.origin import origin_of
 from informer.listerwatcher.paging import list_each
 from informer.listerwatcher.protocol import (
     Bookmark,
@@ -115,6 +116,7 @@ class DegradedListerWatcher(Generic[T_co]):
         if getattr(source, "metadata_only", False):
             require_metadata_checks(checks)
         self._source = source
+        self._origin = origin_of(source)
         self._quarantine = Quarantine() if quarantine is None else quarantine
         self._bad = self._quarantine.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Container, ItemsView, Iterator, Mapping, Sequence, ValuesView
@@ -14,6 +13,7 @@ from enum import StrEnum
 from attrs import define, evolve, field, frozen
 
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
+from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject, same_content
 from informer.core.problems import Problem
 from informer.core.quarantined import Content, QuarantinedObject
@@ -131,7 +131,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         Raises:
             TypeError: a coroutine function, which would never be awaited.
         """
-        if inspect.iscoroutinefunction(callback):
+        if is_asynchronous(callback):
             raise TypeError(
                 f"{callback!r} is a coroutine function and would never be awaited; subscribe a plain function, which may"
                 " put the change into an asyncio.Queue"

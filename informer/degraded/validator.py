@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import inspect
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 
 from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.codec.fields import Projection
+from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem
 from informer.models import decode_errors
@@ -124,8 +124,7 @@ def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
 def _refuse_coroutine_function(function: Callable[..., object], role: str) -> None:
     if not callable(function):
         raise TypeError(f"{role} must be callable, not {function!r}")
-    call = type(function).__call__ if not inspect.isroutine(function) else function
-    if any(test(f) for test in (inspect.iscoroutinefunction, inspect.isasyncgenfunction) for f in (function, call)):
+    if is_asynchronous(function):
         raise TypeError(
             f"{role} {_name(function)} is a coroutine function; objects are checked synchronously: make it a plain function,"
             " and look up what it awaits beforehand"

@@ -10,13 +10,13 @@ from typing import Any, Self, TypeVar, overload
 
 from attrs import evolve, fields_dict, frozen
 
-from informer.cache.handlers import require_takes
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
 from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.optional import OptionalListerWatcher
 from informer.client.shard import Shard, require_shard
 from informer.core._aio import BackgroundTasks
+from informer.core.functions import require_takes
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource, require_namespace, require_resource
@@ -28,6 +28,7 @@ from informer.informers.model_informer import ModelInformer
 from informer.informers.options import InformerOptions
 from informer.informers.scope import PerNamespace
 from informer.informers.shared_informer import SharedInformer
+from informer.listerwatcher.origin import origin_of
 from informer.listerwatcher.protocol import ListerWatcher
 from informer.models.reader import Reader
 
@@ -270,7 +271,7 @@ class InformerFactory:
             raise RuntimeError(
                 "enter the factory first: async with InformerFactory(api) as factory; or await factory.start()"
             )
-        if self._lifetime.ending:
+        if self._lifetime.ended:
             raise RuntimeError("this InformerFactory has ended, and its informers with it; make a new one")
         require_resource(resource)
         require_selector("label_selector", label_selector)
@@ -352,9 +353,15 @@ class InformerFactory:
                     f"wrap must return a ListerWatcher, with the `resource` of the one it wraps; it returned {type(source).__name__}"
                 )
         quarantine = Quarantine(max_entries=self._options.max_bad)
+        degraded: DegradedListerWatcher[Any]
         if decoding.decode is None:
-            return DegradedListerWatcher(source, checks=decoding.checks, quarantine=quarantine)
-        return DegradedListerWatcher(source, decode=decoding.decode, checks=decoding.checks, quarantine=quarantine)
+            degraded = DegradedListerWatcher(source, checks=decoding.checks, quarantine=quarantine)
+        else:
+            degraded = DegradedListerWatcher(
+                source, decode=decoding.decode, checks=decoding.checks, quarantine=quarantine
+            )
+        degraded._origin = origin_of(client)  # noqa: SLF001 - not for users, and a `wrap` hides it
+        return degraded
 
     async def wait_for_sync(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - part of the error's text
         """Return once every informer asked for so far is synced.

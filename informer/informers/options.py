@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 from attrs import field, frozen
 
-from informer.cache.handlers import require_takes
+from informer.core.functions import require_takes
 from informer.health.status import Health
 from informer.listerwatcher import timeouts
 

@@ -20,15 +20,15 @@ from informer.cache.handlers import (
     Handler,
     HandlerRegistry,
     Registration,
-    is_asynchronous,
-    require_takes,
     warn_about_slow_handlers,
 )
 from informer.cache.lister import Index, Lister
 from informer.cache.store import Cache
+from informer.core import logs
 from informer.core._aio import BackgroundTasks, TimeSlice
 from informer.core.changes import Change
 from informer.core.errors import ErrorLog, InformerError, NotFollowedError
+from informer.core.functions import is_asynchronous, require_takes
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
@@ -37,6 +37,7 @@ from informer.health.status import Health, combine
 from informer.informers import waiting
 from informer.informers.options import InformerOptions
 from informer.informers.scope import PerNamespace, Scope, display_name
+from informer.listerwatcher.origin import origin_of
 from informer.listerwatcher.protocol import ListerWatcher
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ class SharedInformer(Generic[T]):
             self._add_scope("", source, self._options)
         self._source = self._all()[0].source  # all have the same resource and shard
         # For this package: the values as the caches have them. Of an informer with a model, users get the instances.
-        self.stored = self._lister = Lister(self.resource, self._caches)
+        self.stored = self._lister = Lister(self.resource, self._caches, origin_of(self._source).namespace)
         self.reader: Reader[T] | None = None
         self.decode: object = None  # as it was passed to a factory
         self._queue_type: type[DeltaQueue[T]] = DeltaQueue
@@ -180,7 +181,8 @@ class SharedInformer(Generic[T]):
         self._begun = True
         for scope in self._all():
             scope.begin()
-        lifetime.spawn(_run(self._tasks, self._handlers, self.scopes, self.name), f"informer {self.name}", self._end)
+        running = _run(self._tasks, self._handlers, self.scopes, self.name, origin_of(self._source).server)
+        lifetime.spawn(running, f"informer {self.name}", self._end)
 
     def _end(self, bug: BaseException | None) -> None:
         self._bug = bug
@@ -550,17 +552,20 @@ class SharedInformer(Generic[T]):
         return combine(each, synced=lister.synced, complete=lister.complete, empty=not self.size, ended=ended)
 
 
-async def _run(tasks: BackgroundTasks, handlers: HandlerRegistry[T], scopes: Mapping[str, Scope[T]], name: str) -> None:
+async def _run(
+    tasks: BackgroundTasks, handlers: HandlerRegistry[T], scopes: Mapping[str, Scope[T]], name: str, server: str
+) -> None:
     """Run the tasks of an informer until cancelled, or one fails.
 
     No method: the traceback of the cancellation would keep the informer in memory after its end.
     """
-    async with tasks:
-        handlers.start(tasks)
-        for scope in scopes.values():
-            scope.start(tasks)
-        tasks.spawn(warn_about_slow_handlers(handlers, name), "slow handlers")
-        await asyncio.Event().wait()
+    with logs.working_for(server):
+        async with tasks:
+            handlers.start(tasks)
+            for scope in scopes.values():
+                scope.start(tasks)
+            tasks.spawn(warn_about_slow_handlers(handlers, name), "slow handlers")
+            await asyncio.Event().wait()
 
 
 def _count_merged(scopes: Mapping[str, Scope[T]], count: int) -> None:

@@ -302,3 +302,14 @@ async def test_a_dict_before_the_sync():
     for ask in (lister.keys, lister.values, lister.items, lister.__iter__, lambda: "ns/a" in lister):
         with pytest.raises(NotSyncedError):
             ask()
+
+
+async def test_namespaces_that_begin_alike() -> None:
+    """When an object of `shop2` is withheld, `shop` should still be complete."""
+    bench = Bench()
+    await bench.relist(good(obj("a", namespace="shop")), bad(obj("b", namespace="shop2")))
+    lister = lister_of(bench)
+    assert (names(lister.list(namespace="shop", require_complete=True)), lister.withheld(namespace="shop")) == (
+        ["a"],
+        [],
+    )

@@ -17,8 +17,10 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from informer.client.decoder import ItemDecoder
 from informer.core.objects import KubeObject, ObjectMeta, content_digest, make_key, same_content
 from informer.listerwatcher.protocol import Deleted, Item
+from tests.support import WIDGETS
 
 POD = {
     "metadata": {"name": "a", "namespace": "team-a", "uid": "u", "resourceVersion": "7", "labels": {"x": "y"}},
@@ -401,3 +403,17 @@ def test_what_carries_an_object() -> None:
         assert "hunter2" not in repr(carrier)
         assert "<dict>" in repr(carrier)
     assert "hunter2" not in repr(Item("a/s", "u", "7", {}, password).__rich_repr__())
+
+
+@pytest.mark.parametrize("member", ["labels", "annotations", "namespace", "uid", "resourceVersion", "managedFields"])
+@pytest.mark.parametrize("value", ["null", "7", '{"a": null}', "nul", '"\\ud800"'])
+def test_parse_as_an_informer(member: str, value: str) -> None:
+    """When metadata has a null or a wrong type, `parse` should take what an informer takes, with the same identity."""
+    raw = f'{{"metadata": {{"name": "a", "{member}": {value}}}}}'.encode()
+    item = ItemDecoder(WIDGETS, 1 << 20, managed_fields=True).decode_tolerant(raw)
+    if isinstance(item, Item):
+        parsed = KubeObject.parse(raw)
+        assert (parsed.key, parsed.uid, parsed.metadata) == (item.key, item.uid, item.object.metadata)
+    else:
+        with pytest.raises(ValueError, match="no Kubernetes object"):
+            KubeObject.parse(raw)

@@ -92,6 +92,24 @@ async def _(names: dict[str, Any]) -> None:
             assert await names["count_pods"]() == 1
 
 
+@scenario("howto/clusters: follow_all")
+async def _(names: dict[str, Any]) -> None:
+    printed: list[str] = []
+    async with cluster() as (staging, _), cluster() as (production, _):
+        servers = {"staging": staging, "production": production}
+        names |= {"print": printed.append, "connect": lambda context: servers[context].api_client()}
+        for server in servers.values():
+            server.create(NODES, {"metadata": {"name": "node-1"}})
+        staging.faults.add(match("list"), faults.Answer(503), times=3)
+        following = asyncio.create_task(names["follow_all"]([*servers]))
+        await asyncio.sleep(0.5)
+        production.create(NODES, {"metadata": {"name": "node-2"}})
+        await asyncio.sleep(60)
+        following.cancel()
+        await asyncio.wait([following])
+    assert printed == ["production has node-1", "production has node-2", "staging has node-1"]
+
+
 @scenario("informer: register")
 async def _(names: dict[str, Any]) -> None:
     async with cluster() as (server, api), InformerFactory(api) as factory:

@@ -5,6 +5,7 @@ import gc
 import json
 from collections import Counter
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from informer import (
     InformerOptions,
     KubeObject,
     ListerWatcher,
+    NotFollowedError,
     Resource,
     Shard,
     SharedInformer,
@@ -497,3 +499,62 @@ async def test_no_shard(client):
     async with InformerFactory(client) as factory:
         with pytest.raises(TypeError, match=r"write shard=Shard\(0, 3\)"):
             factory.informer(WIDGETS, shard=(0, 3))  # type: ignore[call-overload]
+
+
+async def handle_a_failure_of_a_task_group() -> None:
+    async def fail() -> None:
+        raise ValueError("a bug")
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail())
+    except* ValueError:
+        pass
+
+
+@pytest.mark.parametrize("moment", ["before", "inside"])
+async def test_after_a_failure_of_the_programs_task_group(moment: str) -> None:
+    """When the program has handled a failure of its own TaskGroup, which old Pythons count as a cancellation, it should go on."""
+
+    async def program() -> None:
+        if moment == "before":
+            await handle_a_failure_of_a_task_group()
+        async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
+            if moment == "inside":
+                await handle_a_failure_of_a_task_group()
+            widgets = factory.informer(WIDGETS)
+            await factory.wait_for_sync(timeout=5)
+            server.create(WIDGETS, {"metadata": {"name": "a"}})
+            await widgets.wait_until("default/a", bool, timeout=5)
+
+    await asyncio.create_task(program())
+
+
+@frozen
+class Anything:
+    pass
+
+
+@pytest.mark.parametrize("way", ["text", "list", "model", "optional", "wrap", "no factory"])
+async def test_complete_in_another_namespace(way: str) -> None:
+    """When it follows one namespace, in whatever way, it should not call another one complete."""
+    wrap: Any = (
+        (lambda source: SimpleNamespace(resource=WIDGETS, list=source.list, watch=source.watch))
+        if way == "wrap"
+        else None
+    )
+    options: Any = {"list": {"namespace": ["shop"]}, "model": {"model": Anything}, "optional": {"optional": True}}
+    async with (
+        FakeApiServer([WIDGETS]) as server,
+        server.api_client() as api,
+        InformerFactory(api, wrap=wrap) as factory,
+        SharedInformer(DegradedListerWatcher(ApiListerWatcher(api, WIDGETS, namespace="shop"))) as alone,
+    ):
+        informer = (
+            alone if way == "no factory" else factory.informer(WIDGETS, **{"namespace": "shop"} | options.get(way, {}))
+        )
+        await informer.wait_for_sync(timeout=5)
+        with pytest.raises(NotFollowedError, match="is followed in shop, and not in 'bank'"):
+            informer.lister.list(namespace="bank", require_complete=True)
+        assert [informer.lister.list(namespace=one, require_complete=True) for one in ("shop", "", None)] == [[]] * 3
+        assert way == "list" or informer.lister.list(namespace="bank") == []

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from informer import DegradedListerWatcher, SharedInformer, checks
+from informer.core.logs import LOGGERS
 from informer.core.resource import Resource
 from informer.testing import FakeListerWatcher
 
@@ -74,11 +75,12 @@ def test_loggers() -> None:
     """When the page is read, it should name each logger of the library and no other."""
     assert [row[0].strip("`") for row in table("logger")] != []
     assert {row[0].strip("`") for row in table("logger")} == {name for path in SOURCES for name in loggers(path)}
+    assert {row[0].strip("`") for row in table("logger")} == set(LOGGERS)
 
 
 def test_fields() -> None:
     """When the page is read, it should name each field that a record is given, and which loggers give it."""
-    given: dict[str, set[str]] = {}
+    given: dict[str, set[str]] = {"api_server": set()}  # by a filter, to all
     for path in SOURCES:
         names = set(fields(path))
         if names:

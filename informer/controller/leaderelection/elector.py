@@ -32,8 +32,10 @@ from typing import Protocol
 from informer.client.http import api_client
 from informer.client.lister_watcher import CallsApi
 from informer.controller.leaderelection.blocking import BlockedLoop
+from informer.controller.leaderelection.clock import LeaseClock
 from informer.controller.leaderelection.lease import Lease
 from informer.controller.names import require_lease_name
+from informer.core import logs
 from informer.core.errors import ApiError, InformerError
 from informer.core.resource import require_namespace
 from informer.core.tasks import TaskGroup, create_task
@@ -53,7 +55,7 @@ class Leadership(Protocol):
     def check(self) -> None:
         """Raise unless this process is the only leader at this moment; to be called right before each write.
 
-        Code that was held up, by a blocked event loop or a stopped process, goes on for some steps before it is cancelled. This
+        Code that was held up, by a blocked event loop, a stopped process or a suspended machine, goes on for some steps before it is cancelled. This
         sends no request and works in any thread.
 
         Raises:
@@ -135,7 +137,8 @@ class LeaderElector:
         """
         lease = self._lease()
         try:
-            renewed_at = await self._acquire(lease)
+            with logs.working_for(api_client.server_of(self._api)):
+                renewed_at = await self._acquire(lease)
             async with self._hold(lease, renewed_at) as leadership:
                 yield leadership
         finally:
@@ -178,8 +181,7 @@ class LeaderElector:
 
     async def _acquire(self, lease: Lease) -> float:
         """Wait for the lease; returns when the request was sent that got it."""
-        clock = asyncio.get_running_loop().time
-        reported = ""
+        clock, reported = lease.clock, ""
         while True:
             started = clock()
             try:
@@ -209,7 +211,9 @@ class LeaderElector:
     @asynccontextmanager
     async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:
         """Renew the lease while the body runs, and cancel the body when it is lost."""
-        leadership = _Leadership(f"the lease {lease}", self._renew_deadline, self._lease_duration, self._on_fatal)
+        leadership = _Leadership(
+            f"the lease {lease}", lease.clock, self._renew_deadline, self._lease_duration, self._on_fatal
+        )
         renewals = create_task(self._keep_renewing(lease, leadership, sent_at), name=f"renew the lease {lease}")
         try:
             async with leadership.timeout:
@@ -234,11 +238,12 @@ class LeaderElector:
         """Renew until another process has the lease, or until this is cancelled."""
         # Attempts overlap, so none has to be cut short: after a stall, the oldest is the first to be answered.
         lease.request_timeout = self._renew_deadline
-        while sent_at is not None:
-            await asyncio.sleep(sent_at + self._retry_period - asyncio.get_running_loop().time())
-            sent_at = await self._renew(lease, leadership)
-            if sent_at is not None:
-                leadership.renewed(sent_at)
+        with logs.working_for(api_client.server_of(self._api)):
+            while sent_at is not None:
+                await asyncio.sleep(sent_at + self._retry_period - lease.clock())
+                sent_at = await self._renew(lease, leadership)
+                if sent_at is not None:
+                    leadership.renewed(sent_at)
         leadership.lose(f"{lease.holder!r} holds it")
 
     async def _renew(self, lease: Lease, leadership: _Leadership) -> float | None:
@@ -266,6 +271,7 @@ class LeaderElector:
         async with TaskGroup() as group:
             attempts = []
             while not result.done():
+                leadership.notice_suspension()
                 if leadership.seconds_left > 0:
                     attempts.append(group.create_task(attempt(), name=f"request for the lease {lease}"))
                 delay = min(self._retry_period, max(leadership.seconds_left / 2, self._retry_period / 16))
@@ -287,14 +293,20 @@ class _Leadership:
     """
 
     def __init__(
-        self, lease: str, renew_deadline: float, lease_duration: float, on_fatal: Callable[[str], object]
+        self,
+        lease: str,
+        clock: LeaseClock,
+        renew_deadline: float,
+        lease_duration: float,
+        on_fatal: Callable[[str], object],
     ) -> None:
         self._lease = lease
         self._renew_deadline = renew_deadline
         # Halfway to the moment when a standby takes over, since the clock of its machine may be faster.
         self._grace = (lease_duration - renew_deadline) / 2
         self._on_fatal = on_fatal
-        self._clock = asyncio.get_running_loop().time
+        self._clock = clock
+        self._suspended = clock.suspended  # when the timers were set
         self._valid_until = -math.inf
         self._watchdog = Watchdog(self._end_process)
         self._blocked = BlockedLoop(renew_deadline / 10)
@@ -313,6 +325,8 @@ class _Leadership:
     def reason(self) -> str:
         """The reason why this process leads no longer."""
         error = f" ({self.last_error})" if self.last_error else ""
+        if (suspended := self._clock.suspended - self._suspended) >= 1:
+            error += f", and the machine was suspended for {suspended:.0f} s"
         if blocked := self._blocked.describe():
             error += f", and {blocked}. Call what blocks with asyncio.to_thread"
         return f"{self._lease} was lost: " + (self._taken or f"not renewed for {self._renew_deadline:g} s{error}")
@@ -333,10 +347,16 @@ class _Leadership:
 
     def renewed(self, sent_at: float) -> None:
         """Go on: the API server has the renewal that was sent at this time."""
-        if not self.lost:
+        self.notice_suspension()
+        if not self.lost and not self._taken:
             self.last_error = ""
             self._blocked.forget()
             self._end_at(sent_at + self._renew_deadline)
+
+    def notice_suspension(self) -> None:
+        """Cancel the body if the deadline has passed while the timers stood still."""
+        if self._clock.suspended > self._suspended and -math.inf < self.seconds_left <= 0 and not self._taken:
+            self.lose(f"the machine was suspended for {self._clock.suspended - self._suspended:.0f} s")
 
     def lose(self, taken: str) -> None:
         """Cancel the body now."""
@@ -345,8 +365,8 @@ class _Leadership:
             self._end_at(self._clock())
 
     def _end_at(self, time: float) -> None:
-        self._valid_until = time
-        self.timeout.reschedule(time)
+        self._valid_until, self._suspended = time, self._clock.suspended
+        self.timeout.reschedule(time - self._suspended)
         self._at_deadline.set(time - self._clock())
         self._watchdog.set(time + self._grace - self._clock())
 

@@ -13,6 +13,8 @@ from typing import Any, TypeAlias
 from informer.client.http import api_client, pool
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
+from informer.controller.leaderelection.clock import LeaseClock
+from informer.core import logs
 from informer.core.errors import ApiError
 from informer.core.resource import Resource
 
@@ -46,6 +48,7 @@ class Lease:
         self._identity, self._duration = identity, duration
         self.request_timeout = self._release_timeout = request_timeout
         self._on_reconnect = on_reconnect
+        self.clock = LeaseClock()
         self._failing = False
         self._current: Mapping[str, Any] | None = None
         """The whole object as the server has it, empty if there is none; None if that is not known."""
@@ -63,12 +66,11 @@ class Lease:
         return str(self._seen[0].get("holderIdentity", ""))
 
     async def acquire(self) -> float | None:
-        """Get it or renew it. Returns when that was sent, by the loop's clock; None while another process holds it.
+        """Get it or renew it. Returns when that was sent, by `clock`; None while another process holds it.
 
         Raises:
             ApiError: Not known whether it is ours.
         """
-        clock = asyncio.get_running_loop().time
         if self._current is None:
             self._current = await self.read_if_available()
             if self._current is None:
@@ -85,7 +87,7 @@ class Lease:
             "renewTime": now,
             "leaseTransitions": (before.get("leaseTransitions") or 0) + (0 if ours or not self._current else 1),
         }
-        sent_at = clock()
+        sent_at = self.clock()
         await self._write(record)
         return sent_at
 
@@ -126,7 +128,8 @@ class Lease:
                         await asyncio.sleep(error.retry_after or _RELEASE_AGAIN_SECONDS)
         except (ApiError, TimeoutError) as error:
             text = "the lease %s was not released, and runs out in %d s: %s"
-            _log.warning(text, self, self._duration, str(error) or reason)
+            with logs.working_for(api_client.server_of(self._api)):
+                _log.warning(text, self, self._duration, str(error) or reason)
         finally:
             await self._disconnect(self._idle_api)
 

@@ -675,3 +675,48 @@ def test_the_example() -> None:
     """When the module's example is run, it should print what it says."""
     assert doctest.testmod(leaderelection).failed == 0
     assert doctest.testmod(leaderelection).attempted > 0
+
+
+def suspend(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    """Move every clock on but the monotonic one, as a suspension of the machine does."""
+    read, wall = time.clock_gettime, time.time
+    monkeypatch.setattr(time, "clock_gettime", lambda clock: read(clock) + seconds * (clock != time.CLOCK_MONOTONIC))
+    monkeypatch.setattr(time, "time", lambda: wall() + seconds)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
+@pytest.mark.parametrize("moment", ["between renewals", "in a renewal"])
+async def test_a_suspended_machine(
+    server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch, moment: str
+) -> None:
+    """When the leader's machine wakes after the deadline, `check` should raise at once, and the body should be cancelled."""
+    fatal: list[str] = []
+    async with candidates(api, on_fatal=fatal.append) as [leader]:
+        await asyncio.sleep(1)
+        if moment == "in a renewal":
+            server.faults.add(match("update"), faults.Delay(1))
+            await asyncio.sleep(1.5)
+        suspend(monkeypatch, 3600)
+        woke = now()
+        assert leader.leadership is not None
+        with pytest.raises(NotLeaderError, match="suspended for 3600 s"):
+            leader.leadership.check()
+        with pytest.raises(NotLeaderError, match="suspended for 3600 s"):
+            await asyncio.wait_for(leader.task, 60)
+    assert (now() - woke <= 2, fatal) == (True, [])
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
+async def test_a_short_suspension(server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the wall clock jumps, or the machine wakes in time, it should lead on; the time asleep should count toward the deadline."""
+    async with candidates(api) as [leader]:
+        await asyncio.sleep(1)
+        monkeypatch.setattr(time, "time", lambda wall=time.time: wall() + 1e6)
+        suspend(monkeypatch, 5)
+        await asyncio.sleep(60)
+        assert leader.until is None
+        server.faults.add(match("update"), faults.Answer(503), times=None)
+        await asyncio.sleep(2)
+        suspend(monkeypatch, 5)
+        await asyncio.sleep(3.2)
+        assert leader.until is not None

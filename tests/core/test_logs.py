@@ -1,0 +1,76 @@
+"""Two clusters in one process fail alike, and their log lines can be told apart."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import AsyncExitStack
+from typing import Any
+
+import pytest
+
+from informer import ApiListerWatcher, InformerFactory, Resource, SharedInformer, checks
+from informer.client.http.api_client import server_of
+from informer.controller import LeaderElector, Manager
+from informer.core import logs
+from informer.testing import FakeApiServer, faults, match
+from tests.clients import open_client
+from tests.support import PODS, WIDGETS
+
+LEASES = Resource.parse("leases.v1.coordination.k8s.io")
+
+
+def fail(_: object) -> Any:
+    raise ValueError("a bug")
+
+
+async def reconcile(_obj: object, _context: object) -> None:
+    raise ValueError("a bug")
+
+
+async def troubles(stack: AsyncExitStack) -> str:
+    """Start a cluster in which everything goes wrong; returns its address."""
+    server = await stack.enter_async_context(FakeApiServer([WIDGETS, PODS, LEASES]))
+    api = await stack.enter_async_context(server.api_client())
+    server.create(WIDGETS, {"metadata": {"name": "good"}})
+    server.create(WIDGETS, {"metadata": {"name": "bad"}, "spec": {"timeout": "1"}})
+    server.faults.add(match("list", PODS), faults.Answer(403), times=None)
+    factory = await stack.enter_async_context(InformerFactory(api, wrap=lambda source: source))
+    widgets = factory.informer(WIDGETS, checks=[checks.duration("spec.timeout")])
+    await stack.enter_async_context(SharedInformer(ApiListerWatcher(api, PODS)))
+    manager = Manager("operator", api=api, leader_election=False, port=None, handle_signals=False)
+    await manager.start()
+    stack.push_async_callback(manager.stop)
+    manager.controller(manager.factory.informer(WIDGETS), reconcile)
+    await stack.enter_async_context(LeaderElector(api, "operator", identity="me").lead())
+    await widgets.wait_for_sync()
+    widgets.add_handler(on_add=fail)  # from a task that works for no cluster
+    return server.url
+
+
+async def test_two_clusters(caplog: pytest.LogCaptureFixture) -> None:
+    """When a process follows two servers, each line should begin with its own; with one, only a field should name it."""
+    caplog.set_level(logging.INFO, "informer")
+    async with AsyncExitStack() as stack:
+        first = await troubles(stack)
+        await asyncio.sleep(1)
+        alone = [*caplog.records]
+        assert {(one.api_server, one.getMessage().startswith("[")) for one in alone} == {(first, False)}
+        caplog.clear()
+        second = await troubles(stack)
+        await asyncio.sleep(10)
+    named = {(one.name, one.getMessage().partition(" ")[0]) for one in caplog.records}
+    loggers = {f"informer.{name}" for name in ("reflector", "degraded", "handlers", "controller", "leaderelection")}
+    assert {one.name for one in alone} == loggers
+    assert {name for name, start in named if start == f"[{second}]"} == loggers
+    assert ("informer.controller", f"[{first}]") in named
+    assert {start for _, start in named} == {f"[{first}]", f"[{second}]"}
+
+
+@pytest.mark.parametrize("arguments", [(), ("x",)])
+async def test_an_odd_address(caplog: pytest.LogCaptureFixture, arguments: tuple[str, ...]) -> None:
+    """When the address has a password and a percent sign, a line should show it as it is, without the password."""
+    async with open_client("kubernetes_asyncio", "http://me:s3cret@127.0.0.1:1/a%20b/") as api:
+        with logs.working_for("other"), logs.working_for(server_of(api)):
+            logging.getLogger("informer.api").warning("%s" if arguments else "x", *arguments)
+    assert caplog.messages == ["[http://127.0.0.1:1/a%20b] x"]
