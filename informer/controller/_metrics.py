@@ -46,6 +46,7 @@ class _Families:
     queue_seconds: Any
     unseen_write_seconds: Any
     leader: Any
+    writes: Any
     controllers: list[Observed] = field(factory=list)
 
     def describe(self) -> list[Any]:
@@ -119,6 +120,12 @@ def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> 
         families_of(registry).leader.labels(name).inc(change)
 
 
+def count_write(registry: CollectorRegistry | None, name: str, resource: object, verb: str, outcome: str) -> None:
+    """Count one write of a manager."""
+    if registry is not None:
+        families_of(registry).writes.labels(name, str(resource), verb, outcome).inc()
+
+
 def families_of(registry: CollectorRegistry) -> _Families:
     """The metrics on a registry, made when they are asked for first."""
     from prometheus_client import Counter, Gauge, Histogram  # noqa: PLC0415 - only with a registry
@@ -139,6 +146,9 @@ def families_of(registry: CollectorRegistry) -> _Families:
                 registry=registry,
             ),
             Gauge("informer_leader", "1 while this process leads.", ["manager"], registry=registry),
+            Counter(
+                "informer_writes", "Writes by outcome.", ["manager", "resource", "verb", "outcome"], registry=registry
+            ),
         )
         registry.register(families)
     return families

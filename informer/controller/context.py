@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any
+from typing import Any, Literal, overload
 
 from informer.controller.failures import RetryError, TerminalError
 from informer.controller.writes.apply import Apply
 from informer.controller.writes.conditions import Condition
 from informer.controller.writes.encoder import Body
 from informer.controller.writes.merge_patch import encode
-from informer.controller.writes.patch import Patcher
-from informer.controller.writes.run_writer import RunWriter
-from informer.controller.writes.writer import Write
+from informer.controller.writes.patch import Patch
+from informer.controller.writes.run_writer import Own, RunWriter
+from informer.controller.writes.wanted import Wanted
 from informer.core.errors import QuarantinedError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -29,20 +28,22 @@ class Context:
     key is not handed out again before the caches have seen them. They take JSON's types, times with a zone, `Duration`,
     `Quantity` and the classes of models; a value without a JSON form is a TypeError that names its field.
 
+    The run of a singleton has no object. There, `object`, `patch`, `patch_status` and `event` raise RuntimeError, what is
+    applied gets no owner, and a namespace must be given.
+
     Attributes:
-        key: `namespace/name`, or `name` when cluster-scoped.
+        key: `namespace/name`, or `name` when cluster-scoped; the name of a singleton.
         failures: How often the key has failed in a row.
     """
 
     def __init__(self, run: RunWriter, *, failures: int = 0) -> None:
-        self.key = run.object.key
+        self.key = run.key
         self.failures = failures
-        self.read = (run.object.uid, run.object.resource_version)
+        self.read = (run.uid, run.object.resource_version if run.object else "")
         self.writes = run.writes
         self.applied: dict[tuple[Resource, str], tuple[int, str]] = {}
         self._run = run
-        self._object = run.object
-        self._patcher = Patcher(run)
+        self._with_finalizer: KubeObject | None = None
 
     @property
     def object(self) -> KubeObject:
@@ -51,14 +52,20 @@ class Context:
         Raises:
             QuarantinedError: It is withheld, which only a finalizer meets.
         """
-        if isinstance(self._object, QuarantinedObject):
-            raise QuarantinedError(self._object)
-        return self._object
+        obj = self._with_finalizer or self._own("object", "read objects from an informer's lister").object
+        if isinstance(obj, QuarantinedObject):
+            raise QuarantinedError(obj)
+        return obj
 
     @property
     def namespace(self) -> str:
         """The namespace of this run's object; empty when cluster-scoped."""
-        return self._run.object.namespace
+        return self._run.namespace
+
+    def _own(self, member: str, instead: str) -> Own:
+        if self._run.own is None:
+            raise RuntimeError(f"context.{member} needs the run's object, and a singleton has none; {instead}")
+        return self._run.own
 
     # ------------------------------------------------------------------ the object of this run
 
@@ -74,11 +81,10 @@ class Context:
             ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
             NotLeaderError: The lease is lost, or may be.
         """
-        plain = self._run.plain(self._run.resource, {"status": status})["status"]
-        if not self._run.under_way and self._patcher.has_status(plain, conditions, replace=replace):
-            await asyncio.sleep(0)  # as in `apply`
-        else:
-            await self._run.perform(self.key, lambda: self._patcher.patch_status(plain, conditions, replace=replace))
+        instead = 'call context.patch_object(resource, name, {"status": …}, subresource="status")'
+        run, resource = self._run, self._own("patch_status", instead).resource
+        call, plain = Patch(run, resource, self.key), run.plain(resource, {"status": status})["status"]
+        await run.perform(resource, self.key, lambda: call.of_own_status(plain, conditions, replace=replace))
 
     async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
         """Change this run's object by a merge patch; nothing is sent if all of it holds already.
@@ -92,10 +98,62 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
             ValueError: An owner reference in it cannot be right.
         """
-        plain = self._run.plain(self._run.resource, patch)
-        return await self._run.perform(self.key, lambda: self._patcher.patch(plain, exact=exact))
+        run, resource = self._run, self._own("patch", "call context.patch_object(resource, name, patch)").resource
+        call, plain = Patch(run, resource, self.key), run.plain(resource, patch)
+        return await run.perform(resource, self.key, lambda: call.of_object(plain, exact=exact))
 
     # ------------------------------------------------------------------ any object
+
+    @overload
+    async def patch_object(
+        self,
+        resource: Resource,
+        name: str,
+        patch: Body,
+        /,
+        *,
+        namespace: str = "",
+        subresource: Literal["", "status"] = "",
+    ) -> KubeObject: ...
+    @overload
+    async def patch_object(
+        self, resource: Resource, name: str, patch: Body, /, *, namespace: str = "", subresource: Literal["scale"]
+    ) -> None: ...
+    async def patch_object(
+        self, resource: Resource, name: str, patch: Body, /, *, namespace: str = "", subresource: str = ""
+    ) -> KubeObject | None:
+        """Change any object by a merge patch, and never create it; nothing is sent if a cache shows that all of it holds.
+
+        Args:
+            resource: What the object is.
+            name: Its name.
+            patch: What to change; None removes a member, and a list is replaced as a whole.
+            namespace: That of this run's object unless it is given.
+            subresource: `"status"` for `{"status": {…}}`, or `"scale"` for `{"spec": {"replicas": 3}}`.
+
+        Returns:
+            The object; None for a scale.
+
+        Raises:
+            ApiError: The server refused, or did not answer in time; 404 if there is no such object, 409 if it is another one
+                than the cache has.
+            NotLeaderError: The lease is lost, or may be.
+            ValueError: It has no name or namespace, the subresource would ignore the patch, or an owner reference in it cannot
+                be right.
+        """
+        run = self._run
+        key, plain = run.key_of(resource, name, namespace), run.plain(resource, patch)
+        call = Patch(run, resource, key)
+        match subresource:
+            case "":
+                return await run.perform(resource, key, lambda: call.of_object(plain))
+            case "status":
+                _require_member("status", plain, '{"status": {…}}')
+                return await run.perform(resource, key, lambda: call.of_status(plain))
+            case "scale":
+                _require_member("spec", plain, '{"spec": {"replicas": 3}}')
+                return await run.perform(resource, key, lambda: call.of_scale(plain))
+        raise ValueError(f'subresource is {subresource!r}; it must be "status" or "scale", or be left out')
 
     async def apply(
         self,
@@ -129,13 +187,10 @@ class Context:
                 owner, which is in another namespace; or a share is to take fields.
             RetryError: It belongs to an object that had this one's name before, and is about to be deleted with it.
         """
-        call = Apply(self._run, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of)
-        # Most calls have nothing to send. They do without the task and the timer of a write, some 100 calls.
-        if not self._run.under_way and (found := call.unchanged()):
-            await asyncio.sleep(0)  # the author may call it in a loop
-        else:
-            found = await self._run.perform(call.key, call.apply)
-        self.applied[resource, call.key] = (call.digest, found.resource_version)
+        run = self._run
+        wanted = Wanted.of(run, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of)
+        found = await Apply.perform(run, wanted)
+        self.applied[resource, wanted.key] = (wanted.digest, found.resource_version)
         return found
 
     async def get_or_create(self, resource: Resource, body: Body, /) -> KubeObject:
@@ -143,8 +198,7 @@ class Context:
 
         This run's object owns it only if this call has created it. Arguments and exceptions are those of `apply`.
         """
-        call = Apply(self._run, resource, body, owned=True, adopt=False, shared=False)
-        return await self._run.perform(call.key, call.get_or_create)
+        return await Apply.get_or_create(self._run, Wanted.of(self._run, resource, body, adopt=False))
 
     async def delete(self, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "") -> None:
         """Delete an object; one that is gone already is fine.
@@ -160,11 +214,7 @@ class Context:
             NotLeaderError: The lease is lost, or may be.
             ValueError: It has no name, or no namespace where it needs one.
         """
-        key = self._run.key_of(resource, name, namespace)
-        # Looked up once: a retry must not delete an object that was created while it waited.
-        if not uid and (known := self._run.find(resource, key) or self._run.writer.find(resource, key)):
-            uid = known.uid
-        await self._run.perform(key, lambda: self._run.delete(resource, key, uid))
+        await self._run.delete(resource, self._run.key_of(resource, name, namespace), uid)
 
     def wrote(self, resource: Resource, answer: Mapping[str, Any] | Any, /) -> None:
         """Name a write that was made with another client, so that the key comes again only once the caches have seen it.
@@ -180,7 +230,7 @@ class Context:
         found = KubeObject.parse(text)
         if not found.resource_version:
             raise ValueError(f"the answer about {found.key} has no resource version")
-        self.writes.append(Write(resource, found.key, found.uid, found.resource_version, found))
+        self._run.add_write(resource, found, is_state=False)  # it may be a Scale, or have lost fields in a model
 
     def check_leader(self) -> None:
         """To be called right before a change outside of the cluster.
@@ -191,31 +241,37 @@ class Context:
         self._run.writer.leadership.check()
 
     def event(self, reason: str, message: str, *, warning: bool = False) -> None:
-        """Tell people about this run's object: `kubectl describe` shows it. It never waits and never raises."""
-        self._run.event(reason, message, warning=warning)
+        """Tell people about this run's object: `kubectl describe` shows it. It never waits, and raises only in a singleton."""
+        own = self._own("event", "write a log line instead")
+        self._run.writer.events.record(own.resource, own.object, reason, message, warning=warning)
 
     # ------------------------------------------------------------------ for the controller
 
     async def set_finalizer(self, name: str, *, present: bool, formerly: Collection[str] = ()) -> KubeObject:
         """Add a finalizer to this run's object or remove it, and remove its former names. Others stay, or it is a conflict."""
-        found = await self._run.perform(self.key, lambda: self._patcher.set_finalizer(name, formerly, present=present))
-        self._object = found
+        run, resource = self._run, self._own("set_finalizer", "call context.patch_object").resource
+        call = Patch(run, resource, self.key)
+        found = await run.perform(resource, self.key, lambda: call.of_finalizers(name, formerly, present=present))
+        self._with_finalizer = found
         return found
 
     async def finish_writes(self) -> None:
         """Wait for the writes that go on after the run was cancelled."""
-        while self._run.under_way:
-            await asyncio.wait(self._run.under_way)
+        await self._run.finish()
 
     def cancel_writes(self) -> None:
         """Cut off the writes that are under way: another process may be the leader."""
-        for task in self._run.under_way:
-            task.cancel()
+        self._run.cancel()
 
     @property
     def writing(self) -> bool:
         """A write is under way, though the run has ended."""
         return bool(self._run.under_way)
+
+
+def _require_member(member: str, patch: Mapping[str, Any], example: str) -> None:
+    if member not in patch or patch.keys() - {member, "apiVersion", "kind", "metadata"}:
+        raise ValueError(f"a patch of this subresource has the form {example}; this one has {sorted(patch)}")
 
 
 def _plain(answer: Any) -> dict[str, Any]:

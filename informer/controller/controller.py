@@ -26,7 +26,7 @@ from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.history import History, RateLimit
 from informer.controller.writes.owner_references import set_deferred_owners
-from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, RunWriter
+from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, Own, RunWriter
 from informer.controller.writes.writer import Writer
 from informer.core._aio import TimeSlice
 from informer.core.errors import (
@@ -315,10 +315,10 @@ class Controller(Generic[M]):
         history = self._histories.pop(item.key, None)
         if history is None or history.uid != obj.uid:
             history = History(obj.uid)
-        writes = RunWriter(writer, self.name, self.informer.resource, obj, history, self.informer.reader)
+        writes = RunWriter(writer, self.name, item.key, history, Own(self.informer.resource, obj, self.informer.reader))
         context = Context(writes, failures=item.failures)
         run = self._runs[item.key] = Run(
-            self._call(obj, context, writes), context, timeout=self._timeout, name=f"controller {self.name}"
+            self._call(obj, context, writes), writes, timeout=self._timeout, name=f"controller {self.name}"
         )
         if self._closing:
             run.skip_caches()
@@ -328,7 +328,7 @@ class Controller(Generic[M]):
             seconds = run.seconds
             await run.wait_for_caches(writer.informers(), self._triggers.handlers)
         except asyncio.CancelledError:  # the lease is lost, or the process ends
-            if run.active or context.writing:
+            if run.active or writes.under_way:
                 writer.leadership.keep_lease()  # a thread of it may go on, and a write that is cut off may still arrive
             await run.cancel()
             raise
@@ -382,12 +382,12 @@ class Controller(Generic[M]):
             self._reporter.slowed_down(item.key, quarrel)
         if not history.is_empty:
             self._histories[item.key] = history
-        deleted = (run.context.read[0], "") in run.changes
+        deleted = run.deleted
         # Also deleted by the run itself: `on_deleted` has not heard of it.
         if deleted or run.is_outdated(failed=isinstance(outcome, Exception)):
             queue.add(item.key)
         delay = queue.done(item, None if isinstance(outcome, TerminalError) else outcome)
-        if run.context.writes:
+        if writes.writes:
             self._metrics.unseen(run.seconds - seconds)
         self._reporter.finished(item, outcome, writes, seconds=seconds, delay=delay, deleted=deleted)
 

@@ -9,6 +9,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -17,7 +18,7 @@ from attrs import evolve
 from informer.client.connection import connect
 from informer.client.http.api_client import find_api_client, server_of
 from informer.client.lister_watcher import CallsApi
-from informer.controller._metrics import ControllerMetrics, count_leader
+from informer.controller._metrics import ControllerMetrics, count_leader, count_write
 from informer.controller.controller import Controller, Reconcile
 from informer.controller.endpoints import serving
 from informer.controller.gate import Gate
@@ -427,7 +428,8 @@ class Manager:
         """Run the controllers until the manager is stopped and their last run has ended."""
         kind_of = KindLookup(self._api)
         events = EventRecorder(self._api, self.name, kind_of)
-        self._writer = Writer(self._api, self.name, leadership, self._informers, kind_of, events)
+        count = partial(count_write, self._registry, self.name)
+        self._writer = Writer(self._api, self.name, leadership, self._informers, kind_of, events, count)
         count_leader(self._registry, self.name, +1)
         try:
             async with TaskGroup() as background:

@@ -13,8 +13,8 @@ from eviction.requeue import Requeue
 from informer.cache.handlers import Registration
 from informer.cache.reflector_state import is_decimal
 from informer.cache.store import Cache
-from informer.controller.context import Context
 from informer.controller.failures import most_serious
+from informer.controller.writes.run_writer import RunWriter
 from informer.controller.writes.writer import Write
 from informer.core.errors import InformerError
 from informer.core.objects import KubeObject
@@ -39,24 +39,24 @@ class Run:
 
     Args:
         call: The call.
-        context: What the function gets.
+        writes: Sends what the function writes.
         timeout: Seconds after which it is cancelled.
         name: For the log.
 
     Attributes:
-        context: The same.
+        writes: The same.
         task: In which the function is called.
         changes: Uid and version of each object that handlers have heard of since it began; the version is empty for one that is gone.
     """
 
     def __init__(
-        self, call: Coroutine[Any, Any, Requeue | None], context: Context, *, timeout: float, name: str
+        self, call: Coroutine[Any, Any, Requeue | None], writes: RunWriter, *, timeout: float, name: str
     ) -> None:
-        self.context = context
+        self.writes = writes
         self._clock = asyncio.get_running_loop().time
         self._started = self._clock()
         self.changes: set[tuple[str, str]] = set()
-        self.task = create_task(call, name=f"reconcile {context.key}")
+        self.task = create_task(call, name=f"reconcile {writes.key}")
         self._timeout = timeout
         self._name = name
         self._timed_out = False
@@ -78,6 +78,11 @@ class Run:
         """It was cancelled because it took too long, and has not ended yet."""
         return self._timed_out and self.active
 
+    @property
+    def deleted(self) -> bool:
+        """Its object was deleted since it began."""
+        return self.writes.own is not None and (self.writes.uid, "") in self.changes
+
     async def end(self) -> None:
         """Return once the function has; it is cancelled when it takes too long."""
         await asyncio.wait([self.task], timeout=self._timeout)
@@ -88,39 +93,40 @@ class Run:
         await asyncio.wait([self.task], timeout=_CANCELLED_SECONDS)
         if self.active:
             text = "%s: the run for %s was cancelled after %g s and does not end; it occupies a worker"
-            _log.error(text, self._name, self.context.key, self._timeout)
+            _log.error(text, self._name, self.writes.key, self._timeout)
             await asyncio.wait([self.task])
 
     async def cancel(self) -> None:
         """Cancel the function, cut off its writes, and wait for its end."""
-        self.context.cancel_writes()
+        self.writes.cancel()
         self.task.cancel()
         await asyncio.wait([self.task])
 
     async def wait_for_caches(self, informers: Sequence[SharedInformer[Any]], handlers: Sequence[Registration]) -> None:
         """Finish the writes, and return once the caches have them and the controller's handlers have heard of them."""
-        await self.context.finish_writes()
-        if not self.context.writes:
+        await self.writes.finish()
+        if not self.writes.writes:
             return
         # A connection that has died in silence is otherwise noticed after minutes, in which each run reads an old cache.
         halfway = asyncio.get_running_loop().call_later(SEEN_SECONDS / 2, self._reconnect, informers)
         try:
             async with asyncio.timeout(0.0 if self._skips_caches else SEEN_SECONDS) as self._unseen:
                 for informer in informers:
-                    await _seen(informer, self.context.writes)
+                    await _seen(informer, self.writes.writes)
+                self.writes.known.on_caches_have(self.writes.writes)
                 while any(handler.backlog for handler in handlers):  # noqa: ASYNC110 - never but after a large list
                     await asyncio.sleep(0.001)
         except TimeoutError:
             self.changes |= self._written()
             if not self._skips_caches:
                 text = "%s: the caches have not seen what was written for %s within %g s; going on without"
-                _log.warning(text, self._name, self.context.key, SEEN_SECONDS)
+                _log.warning(text, self._name, self.writes.key, SEEN_SECONDS)
         finally:
             halfway.cancel()
             self._unseen = None
 
     def _reconnect(self, informers: Sequence[SharedInformer[Any]]) -> None:
-        written = {write.resource for write in self.context.writes}
+        written = {write.resource for write in self.writes.writes}
         for informer in informers:
             if informer.resource in written:
                 informer.reconnect(silent_for=SEEN_SECONDS / 2)
@@ -146,10 +152,12 @@ class Run:
 
     def is_outdated(self, *, failed: bool) -> bool:
         """Something has changed that it has not read. After a failure its own writes do not count: they come with the retry."""
-        return bool(self.changes - {self.context.read} - (self._written() if failed else set()))
+        obj = self.writes.object
+        read = {(obj.uid, obj.resource_version)} if obj else set()
+        return bool(self.changes - read - (self._written() if failed else set()))
 
     def _written(self) -> set[tuple[str, str]]:
-        return {state for write in self.context.writes for state in write.states}
+        return {state for write in self.writes.writes for state in write.states}
 
 
 def is_terminating(obj: object) -> bool:
@@ -161,7 +169,7 @@ async def _seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
     """Return once a cache has what was written, or something newer; at once for objects that it does not follow."""
     resource = informer.resource
     for write in reversed(writes):  # the cache mostly has the earlier ones by then
-        if write.resource != resource:
+        if (write.resource.group, write.resource.plural) != (resource.group, resource.plural):
             continue
         scope = informer.scopes.get("") or informer.scopes.get(write.key.rpartition("/")[0])
         if scope is None or (not scope.cache.synced and scope.last_error is not None):
@@ -171,7 +179,8 @@ async def _seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
                 await waiting.for_object(scope, write.key, partial(_is_deleted, write), None)
             elif is_decimal(write.version):  # others have no order
                 has_it = partial(_has_version, scope.cache, int(write.version))
-                if not has_it() and informer.selects(write.object) is True:
+                # A Scale has no labels, and a write may take an object out of the selection.
+                if not has_it() and (write.key in scope.cache.state.items or informer.selects(write.object) is True):
                     await scope.cache.wait(has_it)
 
 

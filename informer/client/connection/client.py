@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
-import json
 from contextlib import nullcontext
-from functools import lru_cache
 from typing import Any
-from urllib.parse import urlencode
 
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
@@ -19,10 +15,6 @@ from informer.client.connection.tokens import basic
 from informer.client.http import redirects
 from informer.client.http.body import READ_AHEAD
 from informer.client.http.tracebacks import without_credentials
-
-_OUR_ARGUMENTS = {"query_params", "header_params", "body", "auth_settings", "_preload_content", "_request_timeout"}
-_NO_TIMEOUT = aiohttp.ClientTimeout()
-_query_text = lru_cache(maxsize=64)(urlencode)
 
 
 class ConnectedClient(ApiClient):
@@ -49,38 +41,9 @@ class ConnectedClient(ApiClient):
 
     def call_api(self, *args: Any, **kwargs: Any) -> Any:
         """Send a request as any `ApiClient` does, but leave no credentials in the traceback of an error."""
-        if (
-            redirects.is_ours()
-            and args[1:] == ("PATCH",)
-            and kwargs.keys() == _OUR_ARGUMENTS
-            and not kwargs["_request_timeout"]
-        ):
-            return without_credentials(lambda: self._patch(args[0], kwargs))
         call: Any = super().call_api
         # Made only once it is awaited: the coroutine of a task that is cancelled before it starts would cause a warning.
         return call(*args, **kwargs) if kwargs.get("async_req") else without_credentials(lambda: call(*args, **kwargs))
-
-    async def _patch(self, path: str, request: dict[str, Any]) -> Any:
-        """Send a controller's write. Its values are plain already; to copy and quote them takes the client 130 calls."""
-        rest: Any = self.rest_client
-        headers = request["header_params"] | self.default_headers | ({"Cookie": self.cookie} if self.cookie else {})
-        authorize: Any = self.update_params_for_auth
-        if inspect.isawaitable(authorized := authorize(headers, [], request["auth_settings"])):  # not in older clients
-            await authorized
-        body, query = request["body"], _query_text(tuple(request["query_params"]))
-        options = {
-            name: value
-            for name in ("server_hostname", "proxy", "proxy_headers")
-            if (value := getattr(rest, name, None))
-        }
-        return await rest.pool_manager.request(
-            "PATCH",
-            f"{self.configuration.host}{path}?{query}",
-            headers=headers,
-            data=body if isinstance(body, bytes) else json.dumps(body).encode(),
-            timeout=_NO_TIMEOUT,
-            **options,
-        )
 
     async def close(self) -> None:
         """Close all connections, and end the login."""

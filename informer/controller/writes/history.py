@@ -40,7 +40,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
         digest: A hash of what the author asked for.
         uid: The uid of the object.
         version: Its version after an apply.
-        fingerprint: Hashes of the applied fields and their values.
+        fingerprint: A hash of the applied fields and their values.
         uncached: The object's metadata, if no informer follows it. That saves the next apply two of three requests.
         futile_on: A hash of the values that a patch has left as they were, although the object got a new version.
         time: When it was written.
@@ -49,7 +49,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
     digest: int
     uid: str
     version: str = ""
-    fingerprint: tuple[int, int] | None = None
+    fingerprint: int | None = None
     uncached: KubeObject | None = None
     futile_on: int | None = None
     time: float = msgspec.field(default_factory=_now)
@@ -62,10 +62,10 @@ class Record(msgspec.Struct, gc=False, frozen=True):
 
 @define(eq=False)
 class History:
-    """The memory about one reconciled object.
+    """The memory about one key.
 
     Attributes:
-        uid: Its uid.
+        uid: The uid of its object; empty without one.
         quarrels: The writes that the present run has had to repeat.
         races: How many runs in a row have failed because another writer was faster.
         deferred_owners: The uid of each object whose owner is still to be set, and that reference.
@@ -104,9 +104,9 @@ class History:
             return None
         return earlier if record.time - max(earlier.time, self._rest_until) < QUARREL_SECONDS else None
 
-    def confirm(self, target: Target, version: str) -> None:
-        """Remember that the last write to a target still holds at a later version."""
-        self._current[target] = msgspec.structs.replace(self._current[target], version=version)
+    def confirm(self, target: Target, record: Record, version: str) -> None:
+        """Remember that a write holds at a version, without having been sent."""
+        self._current[target] = msgspec.structs.replace(record, version=version)
         if not self._wrote:
             self._earlier[target] = self._current[target]
 
@@ -125,7 +125,7 @@ class History:
         if isinstance(outcome, ApiError) and outcome.retry_after:
             self._retry_at = max(self._retry_at, _now() + min(outcome.retry_after, RETRY_AFTER_CAP))
 
-    def end_run(self, obj: KubeObject | QuarantinedObject, outcome: object, backoff: Backoff) -> str:
+    def end_run(self, obj: KubeObject | QuarantinedObject | None, outcome: object, backoff: Backoff) -> str:
         """Decide about the rest after a run. Returns the description of a quarrel when it is time to log it."""
         self.honour_retry_after(outcome)
         self.races = self.races + 1 if is_race(outcome) else 0
@@ -138,20 +138,22 @@ class History:
             return ""
         self._repeats = self._repeats + 1 if now - self._rest_until < QUARREL_SECONDS else 1
         self._rest_until = now + min(backoff.delay(self._repeats), QUARREL_SECONDS)
-        self._rest_revision = None if any(one.spec_of == obj.uid for one in quarrels) else revision(obj)
-        self._rest_finalizing = obj.metadata.deletion_timestamp is not None
+        self._rest_revision = None if not obj or any(one.spec_of == obj.uid for one in quarrels) else revision(obj)
+        self._rest_finalizing = obj is not None and obj.metadata.deletion_timestamp is not None
         return quarrels[0].description if self._repeats == _WARN_AT else ""
 
-    def rest_seconds(self, obj: KubeObject | QuarantinedObject) -> float:
+    def rest_seconds(self, obj: KubeObject | QuarantinedObject | None) -> float:
         """Return how long the next run must wait. An edit or a deletion ends the rest in a quarrel, but no Retry-After."""
         now = _now()
-        resting = (
-            now < self._rest_until
-            and obj.uid == self.uid
-            and self._rest_finalizing == (obj.metadata.deletion_timestamp is not None)
-            and self._rest_revision in {None, revision(obj)}
-        )
+        resting = now < self._rest_until and not (obj and self._ends_rest(obj))
         return max(self._retry_at, self._rest_until if resting else now) - now
+
+    def _ends_rest(self, obj: KubeObject | QuarantinedObject) -> bool:
+        return (
+            obj.uid != self.uid
+            or self._rest_finalizing != (obj.metadata.deletion_timestamp is not None)
+            or self._rest_revision not in {None, revision(obj)}
+        )
 
 
 class RateLimit:

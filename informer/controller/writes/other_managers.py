@@ -6,7 +6,15 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, TypeAlias
 
-from informer.controller.writes.managed_fields import child, entries
+from informer.controller.writes.managed_fields import (
+    Entry,
+    FieldPath,
+    child,
+    entries,
+    fields_of,
+    has_field,
+    with_fields,
+)
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
 
@@ -15,44 +23,103 @@ _Place: TypeAlias = tuple[str, ...]
 _ITEM = "[]"
 
 
-def after_taking(obj: KubeObject, manager: str, others: Collection[str]) -> list[dict[str, Any]] | None:
-    """Return the `managedFields` in which a manager has applied the fields of others; None if these hold nothing to take.
+def versions_to_take(obj: KubeObject, manager: str, others: Collection[str]) -> set[str]:
+    """Return the API versions of the entries in which other managers hold something to take."""
+    return {entry.get("apiVersion", "") for entry in entries(obj) if _to_take(entry, manager, others)}
 
-    What they have written through a subresource stays theirs. So do finalizers, whose removal would skip a clean-up.
+
+def after_joining(obj: KubeObject, manager: str, others: Collection[str], version: str) -> list[Entry] | None:
+    """Return the entries in which a manager has also applied the fields of others; None if it can join none.
+
+    A field of an entry in another API version is joined only if the object has it under that name in `version`, too.
     """
-    staying, taken, own = [], [], None
-    for entry in entries(obj):
-        if entry.get("subresource"):
-            staying.append(entry)
-        elif (entry.get("manager"), entry.get("operation")) == (manager, "Apply"):
-            own = entry
-        elif entry.get("manager") in others:
-            fields, finalizers = _split_off_finalizers(entry.get("fieldsV1") or {})
-            taken += [entry | {"fieldsV1": fields}] if fields else []
-            staying += [entry | {"fieldsV1": finalizers}] if finalizers else []
-        else:
-            staying.append(entry)
-    if not taken:
+    tree, found = obj.to_dict(), entries(obj)
+    own = _entry_of(manager, found) or {"apiVersion": version}
+    if all(has_field(tree, path) for path in fields_of(own)):
+        own = own | {"apiVersion": version}
+
+    def joins(entry: Entry, path: FieldPath) -> bool:
+        return entry.get("apiVersion") == own["apiVersion"] or (own["apiVersion"] == version and has_field(tree, path))
+
+    taken = [{path for path in _to_take(entry, manager, others) if joins(entry, path)} for entry in found]
+    return _moved(found, taken, manager, own["apiVersion"], fields_of(own))
+
+
+def after_swapping(obj: KubeObject, manager: str, others: Collection[str], version: str) -> list[Entry] | None:
+    """Return the entries in which a manager has applied the fields that others hold in one API version, and no more."""
+    found = entries(obj)
+    taken = [_to_take(entry, manager, others) if entry.get("apiVersion") == version else set() for entry in found]
+    return _moved(found, taken, manager, version, set())
+
+
+def after_giving_back(obj: KubeObject, manager: str, before: list[Entry], taken: list[Entry]) -> list[Entry] | None:
+    """Return the entries without the change from `before` to `taken`; None if nothing of it is left.
+
+    A field that a third manager has written since stays with that one.
+    """
+    found = entries(obj)
+    held, planned, own = (_entry_of(manager, one) or {} for one in (found, taken, before))
+    still_held = fields_of(held)
+    if not still_held <= fields_of(planned) or still_held <= fields_of(own):  # it was applied, or never taken
         return None
-    merged = own or taken[0] | {"manager": manager, "operation": "Apply"}  # with the API version of its paths
-    for entry in taken:
-        merged["fieldsV1"] = _union(merged.get("fieldsV1") or entry["fieldsV1"], entry["fieldsV1"])
-    return [*staying, merged]
+    restored = [entry for entry in found if entry is not held]
+    restored.append(with_fields(own, fields_of(own) - (fields_of(planned) - still_held)))
+    kept = {_identity(entry): fields_of(entry) for entry in taken}
+    restored += [
+        with_fields(entry, (fields_of(entry) - kept.get(_identity(entry), set())) & still_held)
+        for entry in before
+        if entry is not own
+    ]
+    return _united(restored)
 
 
-def _split_off_finalizers(fields: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
-    metadata = dict(fields.get("f:metadata", {}))
-    if "f:finalizers" not in metadata:
-        return fields, {}
-    finalizers = {"f:metadata": {"f:finalizers": metadata.pop("f:finalizers")}}
-    rest = {step: inner for step, inner in fields.items() if step != "f:metadata"}
-    return rest | ({"f:metadata": metadata} if metadata else {}), finalizers
+def after_renaming(obj: KubeObject, old: str, new: str) -> list[Entry] | None:
+    """Return the entries with one API version in the place of another; None if none has the old one."""
+    found = entries(obj)
+    if old == new or all(entry.get("apiVersion") != old for entry in found):
+        return None
+    return _united([entry | {"apiVersion": new} if entry.get("apiVersion") == old else entry for entry in found])
 
 
-def _union(one: dict[str, Any], other: dict[str, Any]) -> dict[str, Any]:
-    if bool(one) != bool(other):  # an empty node stands for the field itself, which is written "." beside children
-        return {".": {}} | one | other
-    return one | other | {step: _union(one[step], other[step]) for step in one.keys() & other.keys()}
+def _to_take(entry: Entry, manager: str, others: Collection[str]) -> set[FieldPath]:
+    """What was written through a subresource stays theirs. So do finalizers, whose removal would skip a clean-up."""
+    if entry.get("manager") not in others or entry.get("subresource") or _entry_of(manager, [entry]):
+        return set()
+    return {path for path in fields_of(entry) if path[:2] != ("f:metadata", "f:finalizers")}
+
+
+def _moved(
+    found: list[Entry], taken: list[set[FieldPath]], manager: str, version: str, kept: set[FieldPath]
+) -> list[Entry] | None:
+    """Move the `taken` fields of each entry into the manager's own, which has the `kept` ones beside them."""
+    if not any(taken):
+        return None
+    own = _entry_of(manager, found)
+    pairs = list(zip(found, taken, strict=True))
+    staying = [with_fields(entry, fields_of(entry) - paths) for entry, paths in pairs if entry is not own]
+    head = own or next(entry for entry, paths in pairs if paths)
+    head = head | {"manager": manager, "operation": "Apply", "apiVersion": version}
+    return _united([*staying, with_fields(head, kept.union(*taken))])
+
+
+def _entry_of(manager: str, found: list[Entry]) -> Entry | None:
+    return next((entry for entry in found if _identity(entry) == (manager, "Apply", "", "")), None)
+
+
+def _identity(entry: Entry) -> tuple[str, str, str, str]:
+    """Return what tells entries apart for the server: a manager has one for its applies, and one for each version's updates."""
+    version = "" if entry.get("operation") == "Apply" else entry.get("apiVersion", "")
+    return entry.get("manager", ""), entry.get("operation", ""), entry.get("subresource", ""), version
+
+
+def _united(found: list[Entry]) -> list[Entry]:
+    """Return one entry for each identity, and none without fields."""
+    united: dict[object, Entry] = {}
+    for entry in found:
+        if paths := fields_of(entry):
+            first = united.get(_identity(entry), entry)
+            united[_identity(entry)] = with_fields(first, fields_of(first) | paths)
+    return list(united.values())
 
 
 def explain(error: ApiError, obj: KubeObject, manager: str, body: Mapping[str, Any]) -> ApiError:

@@ -52,11 +52,12 @@ def identity(reference: Reference) -> tuple[str, str, str, str]:
 
 async def own_reference(run: RunWriter) -> Reference:
     """Return the reference that makes the run's object the controller of another."""
-    obj = run.object
+    assert run.own
+    resource, obj = run.own.resource, run.own.object
     kind = obj.get("kind") if isinstance(obj, KubeObject) and not is_partial(obj) else ""  # the Resource's may be wrong
     return {
-        "apiVersion": run.resource.api_version,
-        "kind": kind or await run.writer.kind_of(run.resource),
+        "apiVersion": resource.api_version,
+        "kind": kind or await run.writer.kind_of(resource),
         "name": obj.name,
         "uid": obj.uid,
         "controller": True,
@@ -103,7 +104,7 @@ async def safe_references(
     safe, refusal = [], None
     for reference in wanted:
         kept = identity(reference) in unchanged
-        own = reference["uid"] == run.object.uid
+        own = reference["uid"] == run.uid
         match state := _Owner.ALIVE if kept else await _look_up(run, resource, key, reference, require_latest=exists):
             case _Owner.ALIVE:
                 safe.append(reference)
@@ -134,18 +135,18 @@ async def _look_up(
         return _Owner.UNKNOWN
     if owners.namespaced and not namespace:
         return _Owner.OUT_OF_SCOPE
-    for nearby in (run.object, run.find(owners, make_key(run.object.namespace, name))):
+    for nearby in (run.object, run.known.find(owners, make_key(run.namespace, name))):
         if nearby and nearby.uid == uid:
             require_namespace_of_owner(resource, key, nearby.key)
-    if owners.namespaced and any(one.uid == uid for one in run.object.metadata.owner_references):
-        require_namespace_of_owner(resource, key, make_key(run.object.namespace, name))
+    if owners.namespaced and run.own and any(one.uid == uid for one in run.own.object.metadata.owner_references):
+        require_namespace_of_owner(resource, key, make_key(run.namespace, name))
     owner_key = make_key(namespace if owners.namespaced else "", name)
-    owner = run.writer.find(owners, owner_key) and run.find(owners, owner_key)
+    owner = run.writer.find(owners, owner_key) and run.known.find(owners, owner_key)
     if require_latest or owner is None or owner.uid != uid:
         try:
             owner = await _read(run, owners, owner_key)
         except ApiError as error:
-            if error.status != 403 or owner or uid == run.object.uid:
+            if error.status != 403 or owner or uid == run.uid:
                 raise
             return _Owner.UNKNOWN
     if owner is None or owner.uid != uid:
@@ -157,8 +158,8 @@ async def _look_up(
 
 async def _resource_of(run: RunWriter, reference: Reference) -> Resource | None:
     """Return the resource of an owner, in the version that an informer has."""
-    if identity(reference)[:2] == identity(await own_reference(run))[:2]:
-        return run.resource
+    if run.own and identity(reference)[:2] == identity(await own_reference(run))[:2]:
+        return run.own.resource
     try:
         found = await run.writer.kind_of.resource(reference["apiVersion"], reference["kind"])
     except ApiError as error:
@@ -180,21 +181,22 @@ async def _read(run: RunWriter, resource: Resource, key: str) -> KubeObject | No
 
 def defer_owner(run: RunWriter, target: Target, obj: KubeObject, wanted: Sequence[Reference], *, created: bool) -> None:
     """Note after a finalizer's apply whether the run's object is still to become the owner."""
-    own = next((one for one in wanted if one["uid"] == run.object.uid), None)
-    if own is None or ORPHAN in run.object.metadata.finalizers:
+    own = next((one for one in wanted if one["uid"] == run.uid), None)
+    if own is None or (run.own and ORPHAN in run.own.object.metadata.finalizers):
         run.history.deferred_owners.pop(target, None)
-    elif created and not references_of(obj) and run.object.namespace in {"", obj.namespace}:
+    elif created and not references_of(obj) and run.namespace in {"", obj.namespace}:
         run.history.deferred_owners[target] = obj.uid, own
 
 
 async def set_deferred_owners(run: RunWriter, *, finalized: bool) -> None:
     """Give the objects that a finalizer has created their owners, once that no longer deletes them during the clean-up."""
-    if not finalized and FOREGROUND in run.object.metadata.finalizers:
+    assert run.own
+    if not finalized and FOREGROUND in run.own.object.metadata.finalizers:
         return
     deferred = run.history.deferred_owners
     for (resource, key, manager), (uid, reference) in list(deferred.items()):
         try:
-            await run.perform(key, partial(_set_owners, run, resource, key, uid, reference))
+            await run.perform(resource, key, partial(_set_owners, run, resource, key, uid, reference))
         except ApiError as error:
             if error.status not in {400, 403, 422}:
                 raise
@@ -204,10 +206,11 @@ async def set_deferred_owners(run: RunWriter, *, finalized: bool) -> None:
 
 
 async def _set_owners(run: RunWriter, resource: Resource, key: str, uid: str, reference: Reference) -> None:
-    owner = await run.writer.read(run.resource, run.object.key)
+    assert run.own
+    owner = await run.writer.read(run.own.resource, run.key)
     if owner and ORPHAN in owner.metadata.finalizers:  # it was deleted once more, to keep its dependents
         return
     found = await run.writer.read_by_patch(resource, key)
     if found and found.uid == uid and not references_of(found):
         metadata = {"uid": uid, "resourceVersion": found.resource_version, "ownerReferences": [reference]}
-        await run.patch(resource, key, {"metadata": metadata})
+        await run.patch("patch", resource, key, {"metadata": metadata})

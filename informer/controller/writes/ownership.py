@@ -33,7 +33,9 @@ def controller_of(references: Sequence[Reference]) -> Reference | None:
 async def require_no_earlier_owner(run: RunWriter, resource: Resource, obj: KubeObject) -> None:
     """Raise RetryError if an object is about to be deleted with an owner that had the name of the run's object."""
     owner = controller_of(references_of(obj))
-    if owner and owner["uid"] != run.object.uid and identity(owner)[:3] == identity(await own_reference(run))[:3]:
+    if not (run.own and owner) or owner["uid"] == run.uid:
+        return
+    if identity(owner)[:3] == identity(await own_reference(run))[:3]:
         raise RetryError(
             f"{resource} {obj.key} still belongs to an earlier {owner['kind']} {owner['name']}, with which it goes"
         )
@@ -58,14 +60,14 @@ async def needs_adoption(
         ValueError: It must not be taken over.
         RetryError: It is about to be deleted with an earlier owner.
     """
-    if obj.uid == run.object.uid:
+    if obj.uid == run.uid:
         return False
 
     def has_applied() -> bool:
         return written_before or _has_applied(run, obj, shared=shared)
 
     if owner := controller_of(references_of(obj)):
-        ours = owner["uid"] == run.object.uid or (
+        ours = owner["uid"] == run.uid or (
             owner["uid"] in {one["uid"] for one in wanted} and (adopt is not False or has_applied())
         )
         takes_nothing = not takes_fields and not controller_of(wanted)  # as a further owner does
@@ -105,6 +107,7 @@ def report_adoption(run: RunWriter, resource: Resource, key: str) -> None:
         f"took over {resource} {key}, which this operator had not made; it will be deleted with its owner."
         " Pass adopt=False to apply() to leave such objects alone, or adopt=True if this is intended"
     )
-    extra = {"controller": run.controller, "key": run.object.key}
-    _log.warning("controller %s: %s %s", run.controller, run.object.key, text, extra=extra)
-    run.event("Adopted", text, warning=True)
+    extra = {"controller": run.controller, "key": run.key}
+    _log.warning("controller %s: %s %s", run.controller, run.key, text, extra=extra)
+    if run.own:
+        run.writer.events.record(run.own.resource, run.own.object, "Adopted", text, warning=True)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from attrs import Factory, frozen
 
@@ -26,6 +27,39 @@ from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher import timeouts
 
 _log = logging.getLogger("informer.controller")
+
+Verb: TypeAlias = Literal["apply", "patch", "patch_status", "patch_scale", "delete"]
+Outcome: TypeAlias = Literal["sent", "skipped", "refused"]
+
+_MERGE = "application/merge-patch+json"
+# The clients would write JSON with escapes that a YAML reader refuses, such as those of an emoji; of another type they take bytes.
+_APPLY = "application/apply-patch+yaml; charset=utf-8"
+_REQUESTS: Mapping[Verb, tuple[str, str, str]] = {  # method, subresource, content type
+    "apply": ("PATCH", "", _APPLY),
+    "patch": ("PATCH", "", _MERGE),
+    "patch_status": ("PATCH", "/status", _MERGE),
+    "patch_scale": ("PATCH", "/scale", _MERGE),
+    "delete": ("DELETE", "", "application/json"),
+}
+
+ObjectId: TypeAlias = tuple[str, str, str]
+"""Group, plural and key: an object is the same in all API versions."""
+
+
+def object_id(resource: Resource, key: str) -> ObjectId:
+    """Return what tells an object from all others."""
+    return resource.group, resource.plural, key
+
+
+class LastWrite(NamedTuple):
+    """The last write of this process to an object. The version is empty after a deletion, and the uid too if no answer came."""
+
+    uid: str = ""
+    version: str = ""
+
+    def is_in(self, state: KubeObject) -> bool:
+        """True when a state is that of this write, or a later one."""
+        return self.version == state.resource_version or is_older(self.version, state.resource_version)
 
 
 @frozen
@@ -103,6 +137,8 @@ class Writer:
         informers: Returns every informer of the manager.
         kind_of: Knows the kinds of resources.
         events: Writes Events.
+        count: Counts a write in the metrics.
+        unseen: The last write to each object, of any run, until the caches have seen it. `Known` keeps it.
         blocking_refused: When the server last refused `blockOwnerDeletion`, by the owner's resource, the object's resource, and
             whether the object existed.
     """
@@ -113,8 +149,9 @@ class Writer:
     informers: Callable[[], Sequence[SharedInformer[Any]]]
     kind_of: KindLookup
     events: EventRecorder
+    count: Callable[[Resource, Verb, Outcome], None] = lambda *_: None
+    unseen: dict[ObjectId, LastWrite] = Factory(dict)
     blocking_refused: dict[tuple[Resource, Resource, bool], float] = Factory(dict)
-    _caches: dict[Resource, tuple[Sequence[SharedInformer[Any]], list[SharedInformer[Any]]]] = Factory(dict)
     _warned: set[object] = Factory(set)
 
     def warn_once(self, text: str, same_as: object = None) -> None:
@@ -125,10 +162,7 @@ class Writer:
 
     def caches(self, resource: Resource) -> list[SharedInformer[Any]]:
         """Return the informers of a resource."""
-        every, known = self.informers(), self._caches.get(resource)
-        if known is None or known[0] != every:
-            known = self._caches[resource] = every, [informer for informer in every if informer.resource == resource]
-        return known[1]
+        return [informer for informer in self.informers() if informer.resource == resource]
 
     def find(self, resource: Resource, key: str) -> KubeObject | None:
         """Return the newest state of an object in the caches; None if none of them has it."""
@@ -138,9 +172,7 @@ class Writer:
                 found = informer.stored.get(key)
             except InformerError:  # it does not have it, or cannot read it
                 continue
-            if isinstance(found, KubeObject) and (
-                newest is None or is_older(newest.resource_version, found.resource_version)
-            ):
+            if isinstance(found, KubeObject) and (newest is None or _tells_more(found, newest)):
                 newest = found
         return newest
 
@@ -156,18 +188,10 @@ class Writer:
 
     async def read_by_patch(self, resource: Resource, key: str) -> KubeObject | None:
         """Ask the server for an object with no other right than the one to apply it: by the dry run of an empty patch."""
-        return await _unless_gone(self.send("PATCH", resource, key, {}, query={"dryRun": "All"}))
+        return await _unless_gone(self._request("patch", resource, key, {}, {"dryRun": "All"}))
 
     async def send(
-        self,
-        method: str,
-        resource: Resource,
-        key: str,
-        body: Mapping[str, Any] | bytes,
-        *,
-        subresource: str = "",
-        content_type: str = "application/merge-patch+json",
-        query: Mapping[str, str] | None = None,
+        self, verb: Verb, resource: Resource, key: str, body: Mapping[str, Any] | bytes, query: Mapping[str, str]
     ) -> bytes:
         """Send one write, if this process may still write. `RunWriter.perform` limits its time.
 
@@ -175,7 +199,19 @@ class Writer:
             NotLeaderError: The lease is lost, or may be.
             ApiError: The server refused, or did not answer.
         """
+        try:
+            answer = await self._request(verb, resource, key, body, query)
+        except (ApiError, asyncio.CancelledError):  # the second at the time limit
+            self.count(resource, verb, "refused")
+            raise
+        self.count(resource, verb, "sent")
+        return answer
+
+    async def _request(
+        self, verb: Verb, resource: Resource, key: str, body: Mapping[str, Any] | bytes, query: Mapping[str, str]
+    ) -> bytes:
         self.leadership.check()
+        method, subresource, content_type = _REQUESTS[verb]
         try:
             return await request(
                 self.api,
@@ -183,7 +219,7 @@ class Writer:
                 _path(resource, key) + subresource,
                 body=body,
                 content_type=content_type,
-                query={"fieldManager": self.name, **(query or {})},
+                query={"fieldManager": self.name, **query},
                 timeout=None,  # each layer below would set a timer of its own
                 sensitive=resource.sensitive,
             )
@@ -192,6 +228,13 @@ class Writer:
             if error.status == 422 and any(cause.get("field") == "metadata.uid" for cause in error.causes):
                 raise replaced(f"{resource} {key}") from error
             raise
+
+
+def _tells_more(one: KubeObject, other: KubeObject) -> bool:
+    """True for the newer state, or for the same one from an informer that leaves out less."""
+    if one.resource_version == other.resource_version:
+        return len(one.raw) > len(other.raw)
+    return is_older(other.resource_version, one.resource_version)
 
 
 def _path(resource: Resource, key: str) -> str:
