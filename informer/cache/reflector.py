@@ -530,6 +530,7 @@ class Reflector(Generic[T]):
             self._state.advance(bookmark.resource_version)
         else:
             self._state.on_bookmark(bookmark.resource_version)
+            self._state.renewals.on_bookmark(idle.last_heard)
             idle.bookmark()
 
     def _recover_if_healthy(self, opened: float) -> None:

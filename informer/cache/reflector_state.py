@@ -21,6 +21,7 @@ from informer.cache.renewals import Renewals
 from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
 from informer.listerwatcher.protocol import ListOptions
 from informer.listerwatcher.storage_errors import is_storage_error
+from informer.listerwatcher.timeouts import WATCH_OVERDUE
 
 _log = logging.getLogger("informer.reflector")
 
@@ -318,7 +319,8 @@ class ReflectorState:
         if watch.clean:
             self.renewals.on_clean_end(watch.ends_at, now)
         else:
-            self.renewals.on_broken_end(watch.ends_at, now, first=self._failed_watches <= 1)
+            without_end = watch is not self.renewing and now > watch.ends_at + WATCH_OVERDUE
+            self.renewals.on_broken_end(first_without_end=without_end and self._failed_watches == 1)
         return confirms
 
     def on_healthy(self) -> None:
@@ -375,8 +377,7 @@ class ReflectorState:
         if self.renewing is not None:  # it could not be opened again
             self.on_watch_end(self.renewing, now)
             self.renewing = None
-        forgotten = isinstance(error, ApiError) and error.expired and not self._sends_bookmarks
-        self.renewals.on_error(self.version if forgotten else None, now)
+        self.renewals.on_error(self.version, now, expired=isinstance(error, ApiError) and error.expired)
         if _lost_event(error):
             self._on_lost_event()
 

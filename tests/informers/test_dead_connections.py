@@ -105,18 +105,23 @@ async def test_a_slow_line_is_no_silence(server: FakeApiServer) -> None:
         assert len(server.watches()) == 1
 
 
-@pytest.mark.parametrize("compaction", [60, 300])
-async def test_a_server_that_forgets_versions(server: FakeApiServer, compaction: int) -> None:
-    """When a server without bookmarks forgets old versions, renewals should not lead to a list each."""
+@pytest.mark.parametrize(("compaction", "first_bookmarks"), [(60, None), (300, 60)])
+async def test_a_server_that_forgets_versions(
+    server: FakeApiServer, compaction: int, first_bookmarks: float | None
+) -> None:
+    """When a server without bookmarks, or no longer with any, forgets old versions, renewals should not lead to a list each."""
     server.add_resource(CLUSTERS)
+    server.watch_rules.bookmark_period = first_bookmarks
     unrenewed = FakeListerWatcher(WIDGETS, cluster=server)
     async with following(server.url) as informer, SharedInformer(unrenewed):
+        server.watch_rules.bookmark_period = None
         for number in range(7200 // compaction):
             await asyncio.sleep(compaction)
             server.create(CLUSTERS, {"metadata": {"name": f"c{number}"}})
             server.compact()
         assert informer.health.last_error is None
-    assert len(server.lists()) <= unrenewed.count("list") + 2  # the lengths of their watches are random
+    whole = [one for one in server.lists() if one.query.get("limit") != "1"]
+    assert len(whole) <= unrenewed.count("list") + 2  # the lengths of their watches are random
 
 
 # ---------------------------------------------------------------------- a dead connection
@@ -150,6 +155,16 @@ async def test_the_version_has_expired_meanwhile(server: FakeApiServer) -> None:
             server.compact()
             await informer.wait_until(f"a/{name}", bool, timeout=77)
             await asyncio.sleep(1)
+
+
+async def test_an_outage_at_the_end_of_a_watch(server: FakeApiServer) -> None:
+    """When a renewal gets no answer until its watch is long over, the next watch should be renewed all the same."""
+    async with following(server.url, options=InformerOptions(watch_timeout=80)) as informer:
+        server.faults.add(match("watch"), faults.NoAnswer())
+        server.end_watches(end=End.STALL)
+        await seconds_until_seen(server, informer, "a")
+        server.end_watches(end=End.STALL)
+        assert await seconds_until_seen(server, informer, "b") < 75.1
 
 
 async def test_many_watches(server: FakeApiServer) -> None:
