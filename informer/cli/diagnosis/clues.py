@@ -48,7 +48,9 @@ class Clues:
         kind: of the object, or its plural.
         version: of that kind.
         group: of that kind.
-        owner: the name of a type or controller, which may be that of the kind or of the field.
+        controller: the kind that the controller serves, which may have read another one.
+        struct: the name of the type that has the field.
+        wanted: the name of the field's type, if that is the program's own.
         near: a few bytes of the object before and after the place at which jsoniter has stopped.
         guess: a name for each struct in jsoniter's error, of which the trail has the only certain one.
     """
@@ -63,7 +65,9 @@ class Clues:
     kind: str = ""
     version: str = ""
     group: str = ""
-    owner: str = field(default="", eq=False)
+    controller: str = field(default="", eq=False)
+    struct: str = field(default="", eq=False)
+    wanted: str = field(default="", eq=False)
     near: tuple[str, str] | None = field(default=None, eq=False)  # it may have the resource version in it
     guess: Steps = field(default=(), eq=False)
 
@@ -73,9 +77,15 @@ class Clues:
         return self.value is not None and not self.partial
 
     @property
+    def types(self) -> frozenset[str]:
+        """The JSON types that the value can have; empty for any. A type's own decoder may take a number for its digits."""
+        digits = self.fault in {"duration", "timestamp"}
+        return frozenset({self.found, "number"} if digits else {self.found} - {""})
+
+    @property
     def of_text(self) -> bool:
         """A string is refused for what it says, and another string would be right."""
-        return self.fault in TEXT_FAULTS or (not self.fault and self.found == "string" and not self.owner)
+        return self.fault in TEXT_FAULTS or (not self.fault and self.found == "string" and not self.wanted)
 
     def covers(self, other: Clues) -> bool:
         """True when the other is this error again, perhaps cut short or without its kind."""
@@ -85,6 +95,9 @@ class Clues:
             and other.fault in {"", self.fault}
             and other.found in {"", self.found}
             and other.kind in {"", self.kind}
+            and other.group in {"", self.group}
+            and other.controller in {"", self.controller, self.kind}
+            and other.struct in {"", self.struct}
             and other.trail == self.trail[: len(other.trail)]
             and (other.trail == self.trail or not other.trail or not other.fault)
         )
@@ -93,7 +106,7 @@ class Clues:
         """The four clues in printable words; None for those that the error does not give."""
         value = json.dumps(self.value) if self.found == "string" else self.value
         return {
-            "kind": excerpt(self.kind) or None,
+            "kind": excerpt(self.kind or self.controller) or None,
             "fault": self._fault(),
             "value": None if self.value is None else "with " * self.partial + excerpt(str(value)),
             "trail": excerpt(path_text(self.trail), 400) or None,

@@ -11,27 +11,28 @@ import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeAlias
+from typing import Any
 
 from informer.checks.crd_schema import Schema, version_schema
 from informer.cli import render
-from informer.cli.checks import fetch_crd
+from informer.cli.checks import CheckOption, fetch_crd
 from informer.cli.diagnosis.clues import Clues
+from informer.cli.diagnosis.evidence import About
+from informer.cli.diagnosis.findings import Finding, Verdict
 from informer.cli.diagnosis.log import MAX_ERRORS, Log
+from informer.cli.diagnosis.plan import Plan, is_named
 from informer.cli.diagnosis.survey import Diagnosis, Survey, diagnose
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.resource_names import resolve
 from informer.cli.target import cluster_name
 from informer.client.connection import connect
-from informer.client.discovery import Discovery, Kind
+from informer.client.discovery import Discovery
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.core.errors import ApiError
+from informer.core.problems import excerpt, path_text
 from informer.core.resource import Resource, built_in_kind
 from informer.degraded.scan import ScanReport
 from informer.listerwatcher.storage_errors import is_storage_error
-
-# For each resource the errors to look for, and whether each is known to be about it.
-Plan: TypeAlias = dict[Resource, list[tuple[Clues, bool]]]
 
 
 async def run(options: argparse.Namespace) -> int:
@@ -56,7 +57,7 @@ async def run(options: argparse.Namespace) -> int:
     for note in _notes(log, search):
         print(f"note: {note}", file=sys.stderr)
     total = search.total
-    return 1 if total.bad or total.unidentifiable else 2 if search.not_listed or log.more else 0
+    return 1 if total.bad or total.unidentifiable else 0 if search.complete and not log.more else 2
 
 
 def _read(text: str) -> Log:
@@ -77,9 +78,10 @@ def _read(text: str) -> Log:
         )
     skipped = f" ({render.count(log.skipped, 'line')} over 1 MB skipped)" if log.skipped else ""
     raise CommandError(
-        f"found no error of a decoder (Go, Jackson, serde) in that text{skipped}; give the whole line, or the whole log with"
-        " --error - (after a crash: kubectl logs --previous); or name the kind: scan RESOURCE -A --crd-schema,"
-        " or --check KIND:FIELD"
+        f"found no error of a decoder (Go, Jackson, serde) in that text{skipped}, so nothing was searched; give the whole line,"
+        " or the whole log with --error - (after a crash: kubectl logs --previous); for Python's \"Invalid value for `containers`,"
+        ' must not be `None`", name the kind and the field: scan pods -A --check required:spec.containers; for any other error,'
+        " try scan RESOURCE -A --crd-schema, or --check KIND:FIELD"
     )
 
 
@@ -102,19 +104,31 @@ class _Search:
     Attributes:
         found: for each resource that could be listed.
         not_listed: the others and the API groups that did not answer, each with the reason.
-        notes: what else has limited the search.
+        without_schema: the resources whose CRD could not be read.
     """
 
     def __init__(self, api: CallsApi, cluster: str, options: argparse.Namespace) -> None:
         self._api, self.cluster, self.options = api, cluster, options
         self.found: list[Diagnosis] = []
         self.not_listed: dict[str, str] = {}
-        self.notes: list[str] = []
-        self._without_schema: list[str] = []
+        self.plan = Plan()
+        self.without_schema: list[str] = []
 
     @property
     def where(self) -> str:
         return f"namespace {one_line(self.options.namespace)}" if self.options.namespace else "the whole cluster"
+
+    @property
+    def complete(self) -> bool:
+        """Every resource that an error may be about has been searched."""
+        return not (self.not_listed or self.plan.missing or self.plan.elsewhere)
+
+    @property
+    def wrong_cluster(self) -> str:
+        return (
+            f"{self.cluster} has no kind {_some(self.plan.missing)}: the error is probably from another cluster (--context);"
+            " if only the program's type has that name, name the RESOURCE"
+        )
 
     @property
     def total(self) -> ScanReport:
@@ -123,43 +137,31 @@ class _Search:
         return ScanReport(sum(one.checked for one in reports), bad, sum(one.unidentifiable for one in reports))
 
     async def run(self, errors: Sequence[Clues]) -> None:
-        plan = await self._plan(errors)
+        self.plan = await self._plan(errors)
         try:
-            for number, (resource, asked) in enumerate(plan.items(), 1):
-                _progress(f"{number} of {len(plan)}: {one_line(resource)}")
+            for number, (resource, asked) in enumerate(self.plan.errors.items(), 1):
+                _progress(f"{number} of {len(self.plan.errors)}: {one_line(resource)}")
                 await self._search(resource, asked)
         finally:
             _progress("")
         if not self.found:
-            reason = next(iter(self.not_listed.values()), f"{self.cluster} has no custom resources; name the RESOURCE")
-            raise CommandError(reason)
-        if self._without_schema:
-            self.notes.append(f"could not read the CRD of {_some(self._without_schema)}; with it, more can be decided")
+            nothing = f"{self.cluster} has no custom resources, and built-in kinds were not searched; name the RESOURCE"
+            raise CommandError(
+                next(iter(self.not_listed.values()), self.wrong_cluster if self.plan.missing else nothing)
+            )
 
     async def _plan(self, errors: Sequence[Clues]) -> Plan:
-        if self.options.resource:
-            resource = await resolve(self._api, self.options.resource, server=self.cluster)
-            names = {"", resource.kind.lower(), resource.plural}
-            return {resource: [(clues, clues.kind.lower() in names) for clues in errors]}
+        resource = self.options.resource and await resolve(self._api, self.options.resource, server=self.cluster)
+        if resource and all(is_named(resource, clues) for clues in errors):
+            return Plan.for_resource(errors, resource, ())
         discovery = Discovery(self._api)
         kinds = [kind for kinds in await discovery.everything() for kind in kinds if "list" in kind.verbs]
-        plan: Plan = {}
-        for clues in errors:
-            named = _named(kinds, clues)
-            if clues.kind and not named:
-                self.notes.append(f"{self.cluster} has no kind {one_line(clues.kind)}; is it the right cluster?")
-            if len(named) > 1:
-                self.notes.append(
-                    f"the error may be about {_some([*map(str, named)])}; name the RESOURCE to decide more"
-                )
-            if not named:
-                self.not_listed |= {group: explain(error, self.cluster) for group, error in discovery.failures.items()}
-            for resource in named or [one for one in _resources(kinds) if not built_in_kind(one)]:
-                hinted = clues.owner in {f"{resource.kind}{part}" for part in ("", "Spec", "Status")}
-                plan.setdefault(resource, []).append((clues, len(named) == 1 if named else hinted))
+        plan = Plan.for_resource(errors, resource, kinds) if resource else Plan.for_cluster(errors, kinds)
+        if plan.everywhere:
+            self.not_listed |= {group: explain(error, self.cluster) for group, error in discovery.failures.items()}
         return plan
 
-    async def _search(self, resource: Resource, asked: Sequence[tuple[Clues, bool]]) -> None:
+    async def _search(self, resource: Resource, asked: Sequence[tuple[Clues, About]]) -> None:
         source = ApiListerWatcher(
             self._api,
             resource,
@@ -168,9 +170,7 @@ class _Search:
             field_selector=self.options.field_selector,
         )
         schema = await self._schema(resource)
-        surveys = [
-            Survey(clues, schema or {}, kind_known=known, sensitive=resource.sensitive) for clues, known in asked
-        ]
+        surveys = [Survey(clues, about, resource, schema or {}) for clues, about in asked]
         try:
             self.found.append(await diagnose(source, surveys, self.options.request_timeout))
         except ApiError as error:
@@ -183,7 +183,7 @@ class _Search:
                 )
         else:
             if schema is None and self.found[-1].report.checked:
-                self._without_schema.append(str(resource))
+                self.without_schema.append(str(resource))
 
     async def _schema(self, resource: Resource) -> Schema | None:
         if built_in_kind(resource):
@@ -192,24 +192,6 @@ class _Search:
             return version_schema(await fetch_crd(self._api, resource, self.cluster), resource.version)
         except CommandError:
             return None
-
-
-def _named(kinds: Sequence[Kind], clues: Clues) -> Sequence[Resource]:
-    """The resources of the kind that an error names; in its version and group, as far as the server has those."""
-    named = [kind for kind in kinds if clues.kind and kind.is_called(clues.kind.lower())]
-    named = [kind for kind in named if kind.group == clues.group] or named if clues.group else named
-    return _resources([kind for kind in named if kind.version == clues.version] or named)
-
-
-def _resources(kinds: Sequence[Kind]) -> Sequence[Resource]:
-    """Each in the first of its versions, which is the preferred one."""
-    first: dict[tuple[str, str], Resource] = {}
-    for kind in kinds:
-        try:
-            first.setdefault((kind.group, kind.plural), kind.resource())
-        except ValueError:
-            continue  # no request can name it
-    return [*first.values()]
 
 
 def _progress(text: str) -> None:
@@ -221,13 +203,26 @@ def _some(names: Sequence[str]) -> str:
     return one_line(", ".join(names[:3])) + f" and {len(names) - 3} more" * (len(names) > 3)
 
 
-def _again(found: Diagnosis, options: argparse.Namespace) -> str:
-    """The command that finds the same faults without the error."""
-    words = ["kube-informer", "scan", str(found.resource)]
+def _scan(resource: Resource, options: argparse.Namespace, checks: Sequence[CheckOption] = ()) -> str:
+    """The command that scans one resource where this one has looked."""
+    words = ["kube-informer", "scan", str(resource)]
     words += ["-n", options.namespace] if options.namespace else ["-A"]
     for name in ("kubeconfig", "context"):
         words += [f"--{name}", getattr(options, name)] if getattr(options, name) else []
-    return shlex.join([*words, *(word for option in found.options for word in option.arguments)])
+    return shlex.join([*words, *(word for option in checks for word in option.arguments)])
+
+
+def _how_to_decide(finding: Finding, resource: Resource, options: argparse.Namespace) -> str:
+    if finding.verdict is Verdict.KIND_IN_DOUBT and options.resource:
+        return "The error names another kind of this cluster; leave out the RESOURCE to search that one."
+    if finding.verdict is Verdict.KIND_IN_DOUBT:
+        return f"If the program that logs the error reads this kind, say so: {_scan(resource, options)} --error ..."
+    field = excerpt(path_text(finding.steps), 400)
+    if finding.option is None:
+        return f"Look up what the program's types or manual allow in {field}; if not this, use kubectl edit."
+    rule = {"absent": "do not have", "required": "require"}.get(finding.option.kind)
+    rule = rule or f"ask for {finding.option.check.expected} in"
+    return f"If the program's types or manual {rule} {field}, go on with: {_scan(resource, options, [finding.option])}"
 
 
 def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
@@ -238,12 +233,14 @@ def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
             yield from render.table(found.report, found.resource, search.where, style)
             if found.options:
                 yield style("head", "To find this fault again, or with --print-rules to prevent it:")
-                yield f"  {_again(found, search.options)}"
+                yield f"  {_scan(found.resource, search.options, found.options)}"
             yield ""
     for found in search.found:
         if found.possible:
             yield style("changed", f"Possible in {found.resource}; the error does not decide, so there is no command:")
             yield from render.problem_rows(found.possible, found.resource, style)
+            yield style("head", "To decide:")
+            yield from dict.fromkeys(f"  {_how_to_decide(one, found.resource, search.options)}" for one in found.doubts)
             yield ""
     total, possible = search.total, sum(len(found.possible) for found in search.found)
     what = search.found[0].resource if len(search.found) == 1 else render.count(len(search.found), "resource")
@@ -251,8 +248,9 @@ def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
     summary = f"searched {render.count(total.checked, 'object')} of {what} in {search.where}: {result}"
     summary += f", {possible:,} possible" * bool(possible)
     summary += f"; {len(search.not_listed):,} could not be listed" * bool(search.not_listed)
+    summary += f"; the cluster has no kind {_some(search.plan.missing)}" * bool(search.plan.missing)
     summary += "; more errors were not searched for" * log.more
-    yield style("bad" if total.bad else "changed" if possible or search.not_listed or log.more else "good", summary)
+    yield style("bad" if total.bad else "changed" if possible or not search.complete or log.more else "good", summary)
 
 
 def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Mapping[str, Any]:
@@ -278,10 +276,25 @@ def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Map
                 for option in found.options
             ],
             "notListed": search.not_listed,
+            "missingKinds": search.plan.missing,
             "skippedLines": log.skipped,
             "moreErrors": log.more,
         }
     )
+
+
+def _not_searched(log: Log, search: _Search) -> Iterator[str]:
+    """Where the value may still be, and how to look there."""
+    options = search.options
+    left = ["built-in kinds" if search.plan.everywhere else "other kinds"]
+    left += ["other namespaces"] * bool(options.namespace)
+    left += ["objects outside the selectors"] * bool(options.selector or options.field_selector)
+    yield f"not searched: {', '.join(left)}, labels and annotations, and text inside a value, such as a file in a ConfigMap"
+    steps = ["leave out -n and the selectors"] * (len(left) > 1)
+    steps += ["name a kind that the program reads: scan pods --error ..."]
+    if any(clues.value for clues in log.errors):
+        steps += ["look for the value: kubectl get configmaps,RESOURCE -A -o yaml | grep -F VALUE"]
+    yield f"if the program has stopped logging the error, the object is fixed or gone; if not, {'; or '.join(steps)}"
 
 
 def _notes(log: Log, search: _Search) -> Iterator[str]:
@@ -289,13 +302,15 @@ def _notes(log: Log, search: _Search) -> Iterator[str]:
         yield f"skipped {render.count(log.skipped, 'line')} of more than 1 MB"
     if log.more:
         yield f"the log has more than {MAX_ERRORS} different errors; only the first were searched for"
-    yield from dict.fromkeys(search.notes)
+    if search.plan.missing:
+        yield search.wrong_cluster
+    if search.plan.elsewhere:
+        yield f"the log names {_some([*map(str, search.plan.elsewhere)])}, which was not searched; leave out the RESOURCE"
+    if search.without_schema:
+        yield f"could not read the CRD of {_some(search.without_schema)}; with it, more can be decided"
     yield from (f"could not list {one_line(name)}: {reason}" for name, reason in search.not_listed.items())
-    if not any(found.report.bad or found.possible for found in search.found):
-        yield (
-            "the object may be fixed or gone; or the value is where this does not look: in an annotation, a label, the"
-            " program's configuration, or another kind (name it as RESOURCE)"
-        )
+    if not search.total.bad and not search.plan.missing:
+        yield from _not_searched(log, search)
     for found in search.found:
         if found.incomplete:
             yield f"more objects of {found.resource} may be possible than are shown; -n and -l narrow the search"

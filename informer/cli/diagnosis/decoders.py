@@ -5,23 +5,29 @@ The text is only ever the subject of a pattern. Each repetition has a limit, so 
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, pairwise
 from typing import Any, NamedTuple
 
 from attrs import evolve
 
 from informer.checks.value_types import RANGES
-from informer.cli.diagnosis import names
+from informer.cli.diagnosis import context, names
 from informer.cli.diagnosis.clues import Clues
 
 _LAYERS = 4  # klog inside JSON inside a container runtime's JSON has three
-_ESCAPE = re.compile(r"""\\(?:u([0-9a-fA-F]{4})|(x[0-9a-f]{2}(?:\\x[0-9a-f]{2}){0,3})|([nt"'/\\]))""")
-_BREAK = re.compile(r"\r?\n[ \t]*")
+_ESCAPE = re.compile(
+    r"(?P<json>(?:\\u[0-9a-fA-F]{4})+)|(?P<octets>(?:\\x[0-9a-f]{2})+)"
+    r"""|\\(?:U|u\{)(?P<code>(?<=U)[0-9a-fA-F]{8}|(?<=\{)[0-9a-fA-F]{1,6}\})|\\(?P<letter>[nrt"'/\\])"""
+)
+_END = re.compile(r'[",)\]\\]| ?\(|\s*$')  # of an error whose last word has no quotes
 
 # A value in quotes, whose end may be cut off. Go before 1.15 wrote some without quotes.
 _QUOTED = r'"(?P<value>(?:[^"\\\n]|\\.){0,500})(?P<end>")?'
-_VALUE = rf'(?:{_QUOTED}|(?P<bare>[^\s"\\,)\]]{{1,100}}))?'
+_VALUE = rf'(?:{_QUOTED}|(?P<bare>[^\s"\\,)\[\]]{{1,100}}))?'
 _NAME = r"(?P<name>[^\"'`\\\n]{1,300})"
 _JAVA = r"(?:instance of|value of type) `?(?P<java>[\w.$\[;]{1,300}?(?:<[^`\n]{0,500}>)?(?:\[\])?)`? "
 
@@ -43,14 +49,14 @@ class Row(NamedTuple):
 _DURATION, _TIMESTAMP, _ENUM = (Clues(fault, "string") for fault in ("duration", "timestamp", "enum"))
 _TEXT = Clues(found="string")
 
-ROWS: Sequence[Row] = (
+_GO: Sequence[Row] = (
     # Go: what a type makes of a string.
     Row("time: unknown unit", rf'time: unknown unit "?(?P<piece>[^\s"\\]{{1,50}})?"?(?: in duration {_VALUE})?', _DURATION),
     Row("time: missing unit", rf"time: missing unit(?: in duration {_VALUE})?", _DURATION),
     Row("time: invalid duration", rf"time: invalid duration {_VALUE}", _DURATION),
     Row("parsing time", r'parsing time "(?:\\?")(?P<bare>[^"\\\n]{0,100})\\?""', _TIMESTAMP),
     Row("parsing time", rf'parsing time (?:{_QUOTED}(?= (?:as|:))|")', _TIMESTAMP),
-    Row("quantities must match", "quantities must match", Clues("quantity", "string")),
+    Row("quantities must match", "quantities must match", Clues("quantity")),
     Row("of quantity", "unable to parse numeric part of quantity", Clues("quantity", "string")),
     Row("parse quantity", r"unable to parse quantity\\?'s suffix", Clues("quantity", "string")),
     Row("illegal base64", "illegal base64 data", Clues("base64", "string")),
@@ -78,23 +84,25 @@ ROWS: Sequence[Row] = (
     # Go: protobuf's JSON.
     Row("google.protobuf.", rf"invalid google\.protobuf\.Duration value {_QUOTED}", _DURATION),
     Row("google.protobuf.", rf"invalid google\.protobuf\.Timestamp value {_QUOTED}", _TIMESTAMP),
-    Row("for enum", r'unknown value "(?:\\?")?(?P<bare>[^"\\\n]{0,200})(?:\\?")?" for enum (?P<owner>[\w.]{0,200})', _ENUM),
+    Row("for enum", r'unknown value "(?:\\?")?(?P<bare>[^"\\\n]{0,200})(?:\\?")?" for enum (?P<wanted>[\w.]{0,200})', _ENUM),
     Row("invalid value for", r"invalid value for (?P<go>\w{1,10}) (?:type|field (?P<name>\w{1,200})): " + rf"(?:{_QUOTED}|(?P<literal>[\w.+-]{{1,100}}|[\[{{]))"),
     Row("unknown field", rf'\(line [0-9:]{{1,20}}\): unknown field "{_NAME}"', Clues("absent")),
-    Row("unknown field", rf'unknown field "{_NAME}" in (?P<owner>\w{{1,50}}\.[\w.]{{1,200}})', Clues("absent")),
+    Row("unknown field", rf'unknown field "{_NAME}" in (?P<struct>\w{{1,50}}\.[\w.]{{1,200}})', Clues("absent")),
     Row("unexpected token", rf"\(line [0-9:]{{1,20}}\): unexpected token (?:{_QUOTED}|(?P<literal>[\w.+-]{{1,100}}|[\[{{]))"),
-    # Jackson.
+)  # fmt: skip
+_JACKSON: Sequence[Row] = (
     Row("deserialize", rf"deserialize {_JAVA}from String {_QUOTED}: (?:value )?not one of [^\[\n]{{0,100}}(?:\[(?P<words>[^\]]{{1,2000}})\])?", _ENUM),
     Row("deserialize", rf"deserialize {_JAVA}from String {_QUOTED}", _TEXT),
     Row("deserialize", rf"deserialize {_JAVA}(?:out of|from [\w -]{{1,30}}\(token `JsonToken\.) (?P<found>START_[A-Z]{{5,6}}|VALUE_[A-Z_]{{4,12}})"),
     Row("to deserialize from", r"to deserialize from (?P<found>String|Number|boolean) value \('?(?P<bare>[^\n]{0,500}?)'?\)", Clues("object")),
     Row("out of range of", r"Numeric value \((?P<number>-?[0-9]{1,400})\) out of range of (?P<java>int|long)", Clues(found="number")),
-    Row("Unrecognized field", rf'Unrecognized field "{_NAME}"', Clues("absent")),
+    Row("Unrecognized field", rf'Unrecognized field "{_NAME}"(?: \(class (?P<struct>[\w.$]{{1,300}})\))?', Clues("absent")),
     Row("creator property", rf"Missing required creator property '{_NAME}'", Clues("required")),
     Row("resolve type id", r"resolve type id '(?P<bare>[^'\n]{0,200})'(?:[^=\n]{0,400}known type ids = \[(?P<words>[^\]]{1,2000})\])?", Clues("enum", "string")),
-    Row("No enum constant", r"No enum constant (?P<owner>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=\s+\S|[\\\"])", _ENUM),
+    Row("No enum constant", r"No enum constant (?P<wanted>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=\s+\S|[\\\"])", _ENUM),
     Row("reference chain", "through reference chain"),
-    # serde.
+)  # fmt: skip
+_SERDE: Sequence[Row] = (
     Row("missing field", rf"missing field `{_NAME}`", Clues("required")),
     Row("unknown field", rf"unknown field `{_NAME}`", Clues("absent")),
     Row("unknown variant", r"unknown variant `(?P<bare>[^`\n]{0,200})`(?:, expected (?:one of )?(?P<words>`[^`]{1,100}`(?:(?:,| or) `[^`]{1,100}`){0,100})(?= at |[\"')\]]))?", _ENUM),
@@ -105,9 +113,19 @@ ROWS: Sequence[Row] = (
     ),
 )  # fmt: skip
 
+ROWS = (*_GO, *_JACKSON, *_SERDE)
+
 PATTERNS = [(row, re.compile(re.sub(r"(?<!\\w) (?!-\])", r"\\s{0,40}", row.pattern))) for row in ROWS]
-KEYWORDS = frozenset("".join(row.keyword.split()) for row in ROWS) - {"invalid"} | {"invalidtype:", "invalidvalue:"}
-"""Without white space. A text with none of them has no error of `ROWS`."""
+# These two words also stand in the middle of other errors.
+_NARROWER = {"invalid": ("invalidtype:", "invalidvalue:"), "deserialize": ("deserializeinstance", "deserializevalue")}
+
+
+def _keywords(rows: Sequence[Row]) -> frozenset[str]:
+    return frozenset(word for row in rows for word in _NARROWER.get(row.keyword, [row.keyword.replace(" ", "")]))
+
+
+KEYWORDS, JACKSON_KEYWORDS = _keywords(ROWS), _keywords(_JACKSON)
+"""Without white space. A text with none of them has no error of those rows."""
 
 _FOUND: Mapping[str, str] = {
     **dict.fromkeys(("string", "String", "VALUE_STRING", '"'), "string"),
@@ -122,50 +140,71 @@ _FOUND: Mapping[str, str] = {
 
 def read(record: str) -> Clues | None:
     """The error in one record of a log, however it is quoted and wrapped; None when there is none that is known."""
-    lines = record.splitlines()
-    texts = [record, _BREAK.sub("", record)]
-    if len({len(line) for line in lines[:-1]}) == 1 and len(lines[0]) >= len(lines[-1]):  # as a terminal wraps
-        texts.reverse()
-    return max((clues for text in dict.fromkeys(texts) for clues in _layers(text)), key=_knowledge, default=None)
+    lines = [line for line in re.split(r"\r*\n", record) if line.strip()]
+    readings = [[*_layers(text, joined=len(lines) > 1)] for text in _unwrapped(lines)]
+    best = [max(layers, key=_knowledge) for layers in readings if layers]
+    best = [clues for clues in best if not any(_runs_on(clues, other, lines) for other in best)]
+    if not best:
+        return None
+    # The kind may be plain at another layer than the value, or only in the line that has the decoder's words.
+    alone = (_layers(line, joined=False) for line in lines if len(lines) > 1)
+    named = (clues for layers in chain(readings, alone) for clues in layers if clues.kind or clues.controller)
+    clues = max(best, key=_knowledge)
+    about = next(named, clues)
+    return evolve(clues, kind=about.kind, version=about.version, group=about.group, controller=about.controller)
 
 
-def _layers(text: str) -> Iterator[Clues]:
+def _unwrapped(lines: Sequence[str]) -> Iterable[str]:
+    """The lines as one, the likeliest way first: a terminal cuts full lines anywhere, an editor breaks them at spaces."""
+    width = max(map(len, lines), default=0)
+    bare = [line.strip() for line in lines]
+    by_width = [line if len(last) == width else f" {line.lstrip()}" for last, line in pairwise(lines)]
+    return dict.fromkeys(["".join([*lines[:1], *by_width]).strip(), " ".join(bare), "".join(bare)])
+
+
+def _runs_on(clues: Clues, shorter: Clues, lines: Sequence[str]) -> bool:
+    """True when an error's last word has been joined with the beginning of another line of the log."""
+    for word, start in ((clues.value, shorter.value), (clues.wanted, shorter.wanted)):
+        if word and start and word != start and word.startswith(start) and not shorter.partial:
+            rest = word.removeprefix(start)
+            return any(line.startswith(rest) and not _END.match(line, len(rest)) for line in lines)
+    return False
+
+
+def _layers(text: str, *, joined: bool) -> Iterator[Clues]:
     """The error in a text as it is, and after each layer of quoting is taken off."""
     for _ in range(_LAYERS):
-        if clues := _first_error(text):
+        if clues := _first_error(text, joined=joined):
             yield clues
         if (clues and clues.partial) or text == (text := _unescaped(text)):
             return
 
 
 def _knowledge(clues: Clues) -> tuple[int, ...]:
-    told = (
-        clues.exact_value,
-        clues.complete,
-        len(clues.trail),
-        bool(clues.fault),
-        bool(clues.found),
-        bool(clues.words),
-    )
-    return (*told, len(clues.kind), bool(clues.near))
+    told = (clues.fault, clues.found, clues.words, clues.near, clues.struct)
+    return (clues.exact_value, clues.complete, 0 if clues.complete else len(clues.trail), *map(bool, told))
 
 
 def _unescaped(text: str) -> str:
-    def character(escape: re.Match[str]) -> str:
-        code, octets, letter = escape.groups()
-        if octets:
-            return bytes.fromhex(octets.replace("\\", "").replace("x", "")).decode("utf-8", "replace")
-        return chr(int(code, 16)) if code else {"n": "\n", "t": "\t"}.get(letter, letter)
+    def characters(escape: re.Match[str]) -> str:
+        if escape["json"]:
+            return str(json.loads(f'"{escape["json"]}"'))
+        if escape["octets"]:
+            return bytes.fromhex(escape["octets"].replace("\\x", "")).decode("utf-8", "replace")
+        if escape["code"]:
+            return chr(min(int(escape["code"].rstrip("}"), 16), sys.maxunicode))
+        return {"n": "\n", "r": "\r", "t": "\t"}.get(escape["letter"], escape["letter"])
 
-    return _ESCAPE.sub(character, text)
+    return _ESCAPE.sub(characters, text)
 
 
-def _first_error(text: str) -> Clues | None:
+def _first_error(text: str, *, joined: bool) -> Clues | None:
     flat = "".join(text.split())
     for row, pattern in PATTERNS:
         if row.keyword.replace(" ", "") in flat and (match := pattern.search(text)):
-            groups = {name: part for name, part in match.groupdict().items() if part is not None}
-            return names.with_place(_clues(row.given, groups), text, match.start())
+            clues = _clues(row.given, {name: part for name, part in match.groupdict().items() if part is not None})
+            clues = context.with_chain(clues, text, match.start()) if row in _JACKSON else clues
+            return context.with_context(clues, text, match.start(), joined=joined)
     return None
 
 
@@ -189,7 +228,7 @@ def _literal(text: str) -> dict[str, Any]:
 
 def _wanted(fault: str, name: str) -> dict[str, Any]:
     """A type of the program's own is no fault that has a name, but may have the name of its field."""
-    return {"fault": fault} if fault else {"owner": name}
+    return {"fault": fault} if fault else {"wanted": name}
 
 
 def _words(text: str) -> dict[str, Any]:
@@ -208,7 +247,8 @@ _GROUPS: Mapping[str, Callable[[str], dict[str, Any]]] = {
     "fields": names.go_fields,
     "cut": lambda text: names.go_fields(text, cut=True),
     "words": _words,
-    "owner": lambda text: {"owner": text},
+    "struct": lambda text: {"struct": text},
+    "wanted": lambda text: {"wanted": text},
     "bits": lambda text: {"fault": f"int{text}" if f"int{text}" in RANGES else "integer"},
     "stop": lambda text: {"found": _FOUND.get(text, "")},
     "go": lambda text: _wanted(names.go_type(text), text),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import BinaryIO
 
 from attrs import define, field
@@ -18,10 +18,12 @@ _MAX_LINES = 40  # of one wrapped error
 _BLOCK = 1 << 16
 _REMEMBERED = 4096
 
-# A record begins with a time, a level or the like, perhaps behind a frame or the name of a pod.
+# A record begins with a time, a level or the name of a pod. Any tool's prefix may stand in front of the first two.
 _BEGINNING = re.compile(
-    rb'(?:\xe2\x94\x82 )?(?:\[pod/\S+ |[\w.-]{0,63} +\| )?(?:[IWEF][0-9]{4} |\[?[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9]|\{"\w+": ?["0-9]|(?:time|ts|level)='
-    rb"|\[?(?:INFO|WARN|ERROR|DEBUG)|[Ee]rror:|[Ff]ailed to |\s*$)"
+    rb'(?:[^"]{0,250}?[ :\[])??(?:[IWEF][0-9]{4} [0-9]|[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9:.,Z+-]{8,30}[\s\]]'
+    rb'|[A-Z][a-z]{2} [ 0-9]?[0-9] [0-9:]{8}|\{"(?:level|log|ts|@?time\w*|severity|msg|message)":|(?:time|ts|level)=)'
+    rb"|(?:\xe2\x94\x82 )?(?:\[?(?:INFO|WARN|ERROR|DEBUG)\b"
+    rb"|(?:[a-z0-9-]{1,63} )?\[?[a-z][a-z0-9./-]{0,250}-(?:[b-df-hj-np-tv-z2-9]{5}|[0-9]{1,3})(?:[ \[\]]|/[a-z]|\.log))"
 )
 _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
 _FRAME = re.compile(r"^│ |(?<! ) *│\r?$", re.MULTILINE)  # of k9s
@@ -30,7 +32,8 @@ _LONE_RETURN = re.compile(rb"\r(?=[^\r\n])")
 _SPACE = " \t\r\n│".encode()
 _KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
 _KEYWORD = max(map(len, _KEYWORDS))
-_CHAIN = b"referencechain"
+_CHAIN, _LOCATION = b"referencechain", b"at[Source"
+_JACKSON = [word.encode() for word in decoders.JACKSON_KEYWORDS]
 
 
 @define
@@ -52,7 +55,7 @@ class Log:
         """Read to the end, holding one record at a time."""
         log = cls()
         seen: set[int] = set()  # a controller repeats its error every few seconds
-        for record in log._records(stream):
+        for record in _with_locations(log._records(stream)):
             text = _FRAME.sub("", record.decode("utf-8", "replace"))
             if (digest := hash(_TIME.sub("", text))) not in seen:
                 if len(seen) >= _REMEMBERED:
@@ -75,21 +78,24 @@ class Log:
     def _records(self, stream: BinaryIO) -> Iterator[bytes]:
         """Each line that may have an error, with the lines that it is wrapped over."""
         lines: list[bytes] = []
-        size, has_error, tail = 0, False, b""
+        size, tail = 0, b""
+        told = 0  # how many of the lines lead up to the error's keyword; none while there is no error
         for line, keywords in self._lines(stream):
-            flat = line.translate(None, _SPACE)
-            another = has_error and any(word in flat for word in keywords if word != _CHAIN)
-            if another or _BEGINNING.match(line) or (has_error and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
-                if has_error:
+            if _BEGINNING.match(line) or (told and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
+                if told:
                     yield b"".join(lines)
-                lines, size, has_error, tail = [], 0, False, b""
-            flat = tail + flat
-            has_error = has_error or any(word in flat for word in keywords)
+                lines, size, tail, told = [], 0, b"", 0
+            flat = tail + line.translate(None, _SPACE)
+            found = [word for word in keywords if word in flat]
+            if told and found and (found != [_CHAIN] or not _lacks_chain(b"".join(lines))):
+                yield b"".join(lines)
+                del lines[:told]  # the others may be the end of that error, or the beginning of this one
+                size = sum(map(len, lines))
             lines.append(line)
-            size, tail = size + len(line), flat[-_KEYWORD:]
-            while not has_error and (len(lines) > _MAX_LINES // 2 or size > MAX_LINE + 1):
+            size, tail, told = size + len(line), b"" if found else flat[-_KEYWORD:], len(lines) if found else told
+            while not told and (len(lines) > _MAX_LINES // 2 or size > MAX_LINE + 1):
                 size -= len(lines.pop(0))
-        if has_error:
+        if told:
             yield b"".join(lines)
 
     def _lines(self, stream: BinaryIO) -> Iterator[tuple[bytes, Sequence[bytes]]]:
@@ -112,6 +118,30 @@ class Log:
             if len(rest) > MAX_LINE:
                 self.skipped += 1
                 rest, too_long = b"", True
+
+
+def _lacks_chain(record: bytes) -> bool:
+    """True for an error of Jackson without the way to the field."""
+    flat = record.translate(None, _SPACE)
+    return _CHAIN not in flat and any(word in flat for word in _JACKSON)
+
+
+def _with_locations(records: Iterable[bytes]) -> Iterator[bytes]:
+    """Join the two lines of Jackson's error. A tool that puts the time in front of each line makes two records of them."""
+    waiting = b""
+    for record in records:
+        flat = record.translate(None, _SPACE)
+        if waiting and _LOCATION in flat and [word for word in _KEYWORDS if word in flat] == [_CHAIN]:
+            yield waiting + record
+            waiting = b""
+            continue
+        if waiting:
+            yield waiting
+        waiting = record if _lacks_chain(record) and _LOCATION not in flat else b""
+        if not waiting:
+            yield record
+    if waiting:
+        yield waiting
 
 
 def _as_utf8(stream: BinaryIO) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""The names in an error: of the kind, of the fields on the way, and of the type that was wanted."""
+"""The names in an error's own words: of the fields on the way, and of the type that was wanted."""
 
 from __future__ import annotations
 
@@ -6,39 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from attrs import evolve
-
 from informer.checks.value_types import RANGES
-from informer.cli.diagnosis.clues import Clues
 from informer.codec.fields import Steps
-
-_TOP = {"spec", "status", "metadata"}
-_VERSION = r"v[0-9]{1,3}(?:(?:alpha|beta)[0-9]{1,3})?"
-_KINDS = [
-    re.compile(pattern)
-    for pattern in (
-        rf"(?<![a-z0-9.-])(?P<group>[a-z0-9.-]{{0,253}}+)/(?P<version>{_VERSION}),\s?(?:Kind|Resource)=(?P<kind>\w{{1,63}})",
-        rf"(?:list|watch|watch\s?of|type\W{{1,3}})\s?\*(?:(?P<version>{_VERSION})|\w{{1,63}})\.(?P<kind>[A-Z]\w{{0,62}})(?![\w\n])",
-        rf"\b(?P<version>{_VERSION})\.(?P<kind>[A-Z]\w{{0,62}}?)(?:List)?(?:\.|: )(?:Items|Spec|Status|\w{{4,6}}Meta):",
-        rf'\b(?P<kind>[A-Z]\w{{0,62}}) in version "(?P<version>{_VERSION})" cannot be handled',
-        rf"object\.ref=(?P<kind>[A-Z]\w{{0,62}})\.(?P<version>{_VERSION})\.",
-        r'controller\.name="(?P<kind>[a-z0-9]{1,63})\.',
-    )
-]
-_NO_KINDS = {"Unstructured", "PartialObjectMetadata"}
-_CONTROLLER = re.compile(r"(?:controllerKind|reconciler kind)\W{1,4}(\w{1,63})")
-_CHAIN = re.compile(r"reference\s*chain:?")
-_LINK = re.compile(
-    r'\s*(?:[\w$]{1,100}\.){0,30}([\w$]{1,100})(?:\[\])?\[(?:"([^"\n]{0,300})"|([0-9]{1,9}))\]\s*(->|\))?'
-)
-_SERDE_PATH = re.compile(r"\b(?:items\[[0-9]+\]\.)?((?:spec|status)(?:\.[\w/-]+|\[[0-9]+\])*): $")
-# `v1.Pool.Spec: v1.PoolSpec.Size:`, or before 2018 `v1.Pool: Spec: v1.PoolSpec: Size:`.
-_JSONITER_START = re.compile(r"\b\w{1,63}\.[A-Z]\w{0,99}(?:\.[A-Z]\w{0,99}:|:\s(?:Items|Spec|Status):)")
-_GO_FIELD = r"(?!Read[A-Z])[A-Z]\w{0,99}"
-# In each struct jsoniter first lists the fields that it has tried after the error, and then the right one.
-_JSONITER_NAME = re.compile(rf"(?:\.[A-Z]\w{{0,99}}\.|:\s{{1,9}})({_GO_FIELD})(?=:)(?!:\s{{1,9}}{_GO_FIELD}:)")
-_JSONITER_NEAR = re.compile(r"#10 byte of \.\.\.\|([^\n]{10})([^\n]{1,10}?)\|\.\.\.")
-_REACH = 2000  # characters before the error in which its trail can stand
 
 _GO_TYPES: Sequence[tuple[str, str]] = (
     (r"\[\](?:uint8|byte)|bytes", "base64"),
@@ -105,38 +74,4 @@ def go_fields(text: str, *, cut: bool = False) -> dict[str, Any]:
     struct, _, rest = text.partition(".")
     trail = dotted(rest)
     from_list = trail[:1] == ("items",) and (len(trail) > 1 or cut)
-    return {"trail": trail[from_list:], "owner": struct}
-
-
-def with_place(clues: Clues, text: str, start: int) -> Clues:
-    """The clues of an error that begins at `start`, with the kind and the trail that the text around it names."""
-    before = text[max(0, start - _REACH) : start]
-    if chain := _CHAIN.search(text, start):
-        clues = _with_chain(clues, text[chain.end() : chain.end() + 10 * _REACH])
-    elif not clues.trail and (first := _JSONITER_START.search(before)):
-        fields = tuple(_JSONITER_NAME.findall(before, first.start()))
-        near = _JSONITER_NEAR.search(text, start)
-        clues = evolve(clues, trail=fields[-1:], guess=fields, near=near and (near[1], near[2]))
-    elif path := _SERDE_PATH.search(before[-300:]):
-        clues = evolve(clues, trail=(*dotted(path[1]), *clues.trail))
-    for pattern in () if clues.kind else _KINDS:
-        if (named := pattern.search(text)) and named["kind"] not in _NO_KINDS:
-            parts = named.groupdict("")
-            return evolve(clues, kind=parts["kind"], version=parts.get("version", ""), group=parts.get("group", ""))
-    controller = _CONTROLLER.search(text)
-    return evolve(clues, owner=controller[1]) if controller and not clues.owner else clues
-
-
-def _with_chain(clues: Clues, text: str) -> Clues:
-    """Jackson's `Kafka["spec"]->KafkaSpec["brokers"]->java.util.ArrayList[0]`, which may begin with a list or an event."""
-    links: list[re.Match[str]] = []
-    while link := _LINK.match(text, links[-1].end() if links else 0):
-        links.append(link)
-    complete = bool(links) and links[-1][4] == ")"
-    while links and (links[0][2] in {"items", "object"} or links[0][2] is None):
-        del links[0]
-    trail = tuple(link[2] for link in links)
-    if clues.fault in {"required", "absent"} and trail[-1:] != clues.trail:
-        trail += clues.trail
-    kind = links[0][1] if links and trail[0] in _TOP else ""
-    return evolve(clues, trail=trail if complete else tuple(filter(None, trail)), complete=complete, kind=kind)
+    return {"trail": trail[from_list:], "struct": struct}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any
 
@@ -12,8 +12,9 @@ from attrs import Factory, define, frozen
 from informer.checks.crd_schema import Schema
 from informer.cli.checks import CheckOption
 from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.evidence import Evidence, Finding, Verdict, values_at
-from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of
+from informer.cli.diagnosis.evidence import About, Evidence
+from informer.cli.diagnosis.findings import DOUBTS, Finding, Verdict
+from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, values_at
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
 from informer.core.problems import Path, Problem
@@ -47,9 +48,9 @@ class Survey:
         overflowed: there were too many places to remember all.
     """
 
-    def __init__(self, clues: Clues, schema: Schema, *, kind_known: bool, sensitive: bool) -> None:
+    def __init__(self, clues: Clues, about: About, resource: Resource, schema: Schema) -> None:
         self._suspects = Suspects(clues, schema)
-        self._kind_known, self._sensitive = kind_known, sensitive
+        self._about, self._resource = about, resource
         self._places: dict[Place, _Examples] = {}
         self._kept: set[str] = set()
         self._sample: list[KubeObject] = []
@@ -69,24 +70,28 @@ class Survey:
         """Decide about each place, once all objects are seen."""
         for obj in self._sample if self._missing is not None else ():  # later objects have shown more places
             self._collect(obj)
-        evidence = Evidence(self._suspects, [obj.raw for obj in self._sample], self._kind_known, self._sensitive)
+        evidence = Evidence(self._suspects, self._resource, self._about, [obj.raw for obj in self._sample])
         for place, examples in self._places.items():
             finding = evidence.judge(place, [obj.raw for obj in examples.objects.values()], examples.values)
             if finding.verdict is not Verdict.GOOD:
                 self.findings[place] = finding
 
-    def examples(self, verdict: Verdict) -> Sequence[_Examples]:
-        """What is kept of the places with a verdict."""
-        return [self._places[place] for place, finding in self.findings.items() if finding.verdict is verdict]
+    def examples(self, verdicts: Container[Verdict]) -> Sequence[_Examples]:
+        """What is kept of the places with one of these verdicts."""
+        return [self._places[place] for place, finding in self.findings.items() if finding.verdict in verdicts]
 
-    def problems(self, obj: KubeObject, verdict: Verdict) -> Iterator[Problem]:
-        """The problems of an object at the places with a verdict."""
+    def in_doubt(self) -> Iterator[tuple[Finding, _Examples]]:
+        """The findings that are neither good nor bad."""
+        return ((one, self._places[place]) for place, one in self.findings.items() if one.verdict in DOUBTS)
+
+    def problems(self, obj: KubeObject, verdicts: Container[Verdict]) -> Iterator[Problem]:
+        """The problems of an object at the places with one of these verdicts."""
         named: set[Path] = set()
         for place, found in self._find(obj.raw):  # the outer ones come first
             finding = self.findings.get(place)
             if (
                 finding
-                and finding.verdict is verdict
+                and finding.verdict in verdicts
                 and named.isdisjoint(found.path[:n] for n in range(len(found.path)))
             ):
                 named.add(found.path)
@@ -119,7 +124,8 @@ class Survey:
         for place, found in self._find(obj.raw):
             examples = self._places.get(place)
             if examples is None:
-                if place.stance is Stance.ASKS and place.trail is not Trail.EXACT and not self._suspects.clues.of_text:
+                of_type = not self._suspects.clues.of_text and found.raw != b"null"
+                if place.stance is Stance.ASKS and place.trail is not Trail.EXACT and of_type:
                     continue  # good whatever else is seen
                 if len(self._places) >= _PLACES:
                     self.overflowed = True
@@ -156,6 +162,7 @@ class Diagnosis:
         possible: objects that fit an error without being shown to cause it; not those that are bad.
         incomplete: there may be more possible ones.
         options: the checks that find the bad ones again.
+        doubts: the findings behind `possible`.
     """
 
     resource: Resource
@@ -163,6 +170,7 @@ class Diagnosis:
     possible: Sequence[QuarantinedObject]
     incomplete: bool
     options: Sequence[CheckOption]
+    doubts: Sequence[Finding]
 
 
 async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey], request_timeout: float) -> Diagnosis:
@@ -175,26 +183,32 @@ async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey],
     for survey in surveys:
         survey.judge()
 
-    async def having(verdict: Verdict) -> Sequence[QuarantinedObject]:
-        kept = [examples for survey in surveys for examples in survey.examples(verdict)]
-        again = verdict is Verdict.BAD and any(examples.more for examples in kept)
+    async def having(verdicts: Container[Verdict]) -> Sequence[QuarantinedObject]:
+        kept = [examples for survey in surveys for examples in survey.examples(verdicts)]
+        again = Verdict.BAD in verdicts and any(examples.more for examples in kept)
         objects = {key: obj for examples in kept for key, obj in examples.objects.items()}
         report = await scan(
             source if again else _Kept(source.resource, objects),
-            checks=[lambda obj: [problem for survey in surveys for problem in survey.problems(obj, verdict)]],
+            checks=[lambda obj: [problem for survey in surveys for problem in survey.problems(obj, verdicts)]],
             request_timeout=request_timeout,
         )
         return report.bad
 
-    bad = {entry.key: entry for entry in [*whole.bad, *await having(Verdict.BAD)]}
+    bad = {entry.key: entry for entry in [*whole.bad, *await having({Verdict.BAD})]}
     findings = [finding for survey in surveys for finding in survey.findings.values()]
     options = {tuple(one.option.arguments): one.option for one in findings if one.verdict is Verdict.BAD and one.option}
     return Diagnosis(
         source.resource,
         ScanReport(whole.checked, tuple(bad.values()), whole.unidentifiable),
-        [entry for entry in await having(Verdict.POSSIBLE) if entry.key not in bad],
-        any(survey.overflowed or any(one.more for one in survey.examples(Verdict.POSSIBLE)) for survey in surveys),
+        [entry for entry in await having(DOUBTS) if entry.key not in bad],
+        any(survey.overflowed or any(one.more for one in survey.examples(DOUBTS)) for survey in surveys),
         [*options.values()],
+        [
+            finding
+            for survey in surveys
+            for finding, examples in survey.in_doubt()
+            if not examples.objects.keys() <= bad.keys()
+        ],
     )
 
 

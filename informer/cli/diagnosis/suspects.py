@@ -16,6 +16,7 @@ from msgspec import Raw
 from informer.checks import formats, openapi_formats, patterns
 from informer.checks.crd_schema import Schema, re2_pattern, schema_at, types_of
 from informer.cli.checks import KINDS
+from informer.cli.diagnosis import conventions
 from informer.cli.diagnosis.clues import Clues
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
@@ -85,6 +86,14 @@ def members(raw: bytes) -> Sequence[tuple[str | int, bytes]]:
         return ()
 
 
+def values_at(raw: bytes, steps: Steps, *, absent: bool = False) -> Sequence[Found]:
+    """The values at a path; none in what cannot be read."""
+    try:
+        return [found for found in fields.find(raw, steps, absent=absent) if not found.wanted]
+    except ValueError:
+        return ()
+
+
 def schema_of(schema: Schema, steps: Steps) -> Schema:
     """The part of a schema for a path with `[*]`."""
     for step in steps:
@@ -109,15 +118,16 @@ class Suspects:
         self._last = next((name.lower() for name in reversed(clues.trail) if name is not None), "")
         self._name = _plain(self._last)
         self._value = _plain(clues.value or "") if clues.found != "number" or str(clues.value).isdigit() else b""
-        if clues.found == "string" and clues.exact_value and self._value == str(clues.value).encode(errors="replace"):
+        whole_value = clues.exact_value and self._value == str(clues.value).encode(errors="replace")
+        if whole_value and clues.found == "string" and not self._value.isdigit():
             self._value = b'"' + self._value + b'"'
         # Most objects have the field, with another type. They are not opened, which saves two thirds of the time.
-        openings = re.escape(b"{[" + _OPENINGS.get(clues.found, b"" if clues.found else b"".join(_OPENINGS.values())))
+        openings = re.escape(b"{[" + b"".join(_OPENINGS.get(one, b"") for one in clues.types or _OPENINGS))
         name = re.escape(self._name)
         whole = self._name == self._last.encode(errors="replace")
         self._field = re.compile(rb'%b(?<="%b)"\s*:\s*[%b]' % (name, name, openings) if whole else name)
         self._way = tuple(filter(None, clues.trail))[:-1] if clues.trail[:1] in {("spec",), ("status",)} else ()
-        self._sort = _DECODED.get(clues.found)
+        self._sorts = {sort for one in clues.types or _DECODED for sort in _DECODED[one]}
         self._align = lru_cache(4096)(self._aligned)
         self._stance = lru_cache(4096)(self._schema_says)
 
@@ -131,10 +141,17 @@ class Suspects:
             return
         with suppress(RecursionError):  # of an object that no decoder would read
             for path, value in self._below_the_name(raw):
-                if self._sort is None or type(value) in self._sort:
+                if type(value) in self._sorts and (type(value) is str or self._may_be_meant(path)):
                     text = _encode(value)
                     if self.fits(text) and (place := self._place(path, text)):
                         yield place, Found(path, text)
+
+    def _may_be_meant(self, path: Path) -> bool:
+        """False for most values that are no strings, if the fault is one of text: every list and map is "no quantity"."""
+        fault = self.clues.fault
+        if not self.clues.of_text or self._last or conventions.name_suggests(fault, path):
+            return True
+        return conventions.schema_suggests(fault, schema_at(self.schema, path))
 
     def places_of_name(self, raw: bytes) -> Iterator[Steps]:
         """The paths at which an object has a field with the last name of the trail."""
@@ -164,8 +181,10 @@ class Suspects:
     def fits(self, raw: bytes) -> bool:
         """True when a value is what the error says."""
         clues = self.clues
-        if clues.found and type_of(raw) != clues.found:
+        if clues.types and type_of(raw) not in clues.types:
             return False
+        if raw == b"null":  # no check refuses it, nor does a type's own decoder
+            return clues.found == "null" or not (clues.found or self.check)
         if clues.value is not None:
             text = formats.string_of(raw)[0] if raw.startswith(b'"') else raw.decode(errors="replace")
             if not clues.partial:
@@ -194,7 +213,7 @@ class Suspects:
         """The place of a path and how it agrees with the trail; None when it does not."""
         clues = self.clues
         if not clues.trail:
-            free = clues.found == "string" and not _FREE_TEXT.isdisjoint(path)
+            free = (clues.of_text or clues.found == "string") and not _FREE_TEXT.isdisjoint(path)
             return None if free else (self._general(path, ()), Trail.NONE)
         if clues.complete:
             steps = tuple(None if isinstance(part, int) else part for part in path)
@@ -242,8 +261,10 @@ class Suspects:
     def _schema_says(self, steps: Steps, raw: bytes) -> Stance:
         schema, found = schema_of(self.schema, steps), type_of(raw)
         types = {"number" if name == "integer" else name for name in types_of(schema)}
-        if self.clues.fault == "absent" or found == "null" or not types:
+        if self.clues.fault == "absent" or not types:
             return Stance.SILENT
+        if found == "null" and schema.get("nullable"):
+            return Stance.ASKS
         if found not in types:
             return Stance.REFUSES
         if found == "number" and self.clues.found == "number" and "int" in self.clues.fault:
@@ -252,7 +273,9 @@ class Suspects:
                 if openapi_formats.problem(schema.get("format", ""), json.loads(raw), "integer"):
                     return Stance.REFUSES
             return Stance.ASKS if schema.get("format") == "int64" or schema.get("type") == "number" else Stance.SILENT
-        return text_stance(schema, formats.string_of(raw)[0]) if self.clues.of_text else Stance.ASKS
+        return (
+            text_stance(schema, formats.string_of(raw)[0]) if self.clues.of_text and found == "string" else Stance.ASKS
+        )
 
 
 def text_stance(schema: Schema, text: str) -> Stance:

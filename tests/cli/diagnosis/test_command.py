@@ -6,6 +6,7 @@ import io
 import json
 import random
 import shlex
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from informer.cli.diagnosis import survey
 from informer.cli.diagnosis.log import MAX_ERRORS
 from informer.testing import FakeApiServer, faults, match
 from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
+from tests.support import PODS
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
 
@@ -23,6 +25,9 @@ LIST = "failed to list *v1beta1.NodePool: "
 WEEK = 'time: unknown unit "w" in duration "1w"'
 ITER, NO_INTEGER = "v1beta1.NodePool.Spec: v1beta1.NodePoolSpec.", "readUint32: unexpected character: ?, error fou"
 QUANTITY = "quantities must match the regular expression"
+OFFSET = 'parsing time "2021-03-04T10:15:30+0000" as "2006-01-02T15:04:05Z07:00": cannot parse "+0000" as "Z07:00"'
+OLD_GO = LIST + "json: cannot unmarshal string into Go struct field ServicePort.port of type int32"
+SERDE_NULL = 'controller.name="nodepool.hypershift.openshift.io" error=invalid type: null, expected a string at line 1'
 TEXT, ANY = {"type": "string"}, {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
 
 
@@ -54,7 +59,7 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
         {"after": "1w"}, "spec.after", "duration:spec.after --allow=Never",
     ),
     "a field whose pattern asks for weeks": (
-        WEEK, {"ttl": TEXT | {"format": "duration"}, "retention": TEXT | {"pattern": "^[0-9]+[hdw]$"}}, [{"retention": "1w"}],
+        WEEK, {"ttl": TEXT | {"description": "A time.Duration."}, "retention": TEXT | {"pattern": "^[0-9]+[hdw]$"}}, [{"retention": "1w"}],
         {"ttl": "1w"}, "spec.ttl", "duration:spec.ttl",
     ),
     "a quantity without a value": (
@@ -127,6 +132,50 @@ CASES: dict[str, tuple[str, dict[str, Any] | None, list[Any], Any, str, str]] = 
         {"routes": {"type": "array", "items": {"type": "object", "required": ["host"], "properties": {"host": TEXT}}}},
         [{"routes": [{"host": "a"}]}, {}], {"routes": [{"host": "a"}, {}]}, "spec.routes[1].host", "required:spec.routes[*].host",
     ),
+    "serde's null in a list": (
+        SERDE_NULL, None, [{"hosts": ["a"], "note": None}, {"hosts": ["b"], "note": "c"}, {}],
+        {"hosts": ["a", None]}, "spec.hosts[1]", "",
+    ),
+    "serde's null in a field that all others fill": (
+        SERDE_NULL, None, [{"image": "a", "note": None}, {"image": "b", "note": None}],
+        {"image": None}, "spec.image", "",
+    ),
+    "serde's null with a path": (
+        SERDE_NULL.replace("invalid", "spec.image: invalid"), {"image": TEXT | {"nullable": True}}, [{"note": None}],
+        {"image": None}, "spec.image", "",
+    ),
+    "an object for a quantity": (
+        LIST + QUANTITY, None, [{"resources": {"limits": {"cpu": "1"}}, "storage": {"size": "1Gi"}, "memory": {"min": 1}}],
+        {"resources": {"limits": {"limits": {"cpu": "1"}}}}, "spec.resources.limits.limits", "quantity:spec.resources.limits.limits",
+    ),
+    "an object where the others have quantities": (
+        LIST + QUANTITY, None, [{"storage": {"size": "1Gi"}}],
+        {"storage": {"size": {"value": 1}}}, "spec.storage.size", "quantity:spec.storage.size",
+    ),
+    "a number for a duration": (
+        LIST + 'time: missing unit in duration "30"', None, [{"timeout": "1s", "replicas": 30, "delay": 30}],
+        {"timeout": 30}, "spec.timeout", "duration:spec.timeout",
+    ),
+    "a time as Java writes it, in every object": (
+        LIST + OFFSET, None, [{"since": "2021-03-04T10:00:07+0000"}] * 2,
+        {"since": "2021-03-04T10:15:30+0000"}, "spec.since", "timestamp:spec.since",
+    ),
+    "the time of a condition, without a kind": (
+        OFFSET, None, [], {"conditions": [{"lastTransitionTime": "2021-03-04T10:15:30+0000"}]},
+        "spec.conditions[0].lastTransitionTime", "timestamp:spec.conditions[*].lastTransitionTime",
+    ),
+    "old Go's struct and field": (
+        OLD_GO, None, [{"ports": [{"port": 80}], "probe": {"port": "http"}}, {"probe": {"port": 80}}],
+        {"ports": [{"port": "80"}]}, "spec.ports[0].port", "int32:spec.ports[*].port",
+    ),
+    "Jackson's two lines with a blank one": (
+        java('Unrecognized field "shade" (class a.B), not marked as ignorable\n\n at [Source: UNKNOWN]', '"shade"'),
+        None, [{"disk": {"shade": "red"}}], {"shade": "red"}, "spec.shade", "absent:spec.shade",
+    ),
+    "an escaped emoji": (
+        json.dumps({"error": LIST + 'time: invalid duration "\U0001f600"'}), None, [],
+        {"timeout": "\U0001f600"}, "spec.timeout", "duration:spec.timeout",
+    ),
     "a value made to break out": (
         LIST + r'time: invalid duration "$(id) \" .* \x1b[2J"', None, [{"timeout": "1s", "title": "$(id)"}],
         {"timeout": '$(id) " .* \x1b[2J'}, "spec.timeout", "duration:spec.timeout",
@@ -146,12 +195,16 @@ async def test_the_bad_one_and_no_other(server: FakeApiServer, cli: Cli, name: s
     found = await cli("scan", "--error", line, "-o", "json")
     assert (found.code, fields(found.json["bad"])) == (1, [f"bad {field}"])
     assert len(found.json["bad"][0]["commands"]) == (not check.startswith("absent"))
-    assert found.json["checks"] == [{"resource": str(NODEPOOLS), "arguments": ["--check", *check.split()]}]
+    assert found.json["checks"] == [{"resource": str(NODEPOOLS), "arguments": ["--check", *check.split()]}] * bool(
+        check
+    )
 
     printed = (await cli("scan", "--error", line)).out
     assert printed.replace("\n", "").isprintable()
-    (again,) = [shlex.split(one) for one in printed.splitlines() if one.startswith("  kube-informer ")]
-    assert fields((await cli(*again[1:], "-o", "json")).json["bad"]) == [f"bad {field}"]
+    if check:  # no check refuses null alone
+        (again,) = [shlex.split(one) for one in printed.splitlines() if one.startswith("  kube-informer ")]
+        assert f"bad {field}" in (found_again := fields((await cli(*again[1:], "-o", "json")).json["bad"]))
+        assert len(found_again) == 1 or "in every object" in name
 
     server.delete(NODEPOOLS, "bad", namespace="clusters")
     after = await cli("scan", "--error", line, "-o", "json")
@@ -189,6 +242,16 @@ async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer
             [{"port": "http"}, {"port": 80}],
             "spec.port",
         ),
+        (OLD_GO, [{"probe": {"port": "http"}}, {"probe": {"port": 80}}], "spec.probe.port"),
+        (OLD_GO, [{"ports": [{"port": "http"}]}, {"ports": [{"port": 80}]}], "spec.ports[0].port"),
+        (
+            go("string", "spec.count", "int"),
+            [{"scale": {"count": "auto"}}, {"scale": {"count": 1}}],
+            "spec.scale.count",
+        ),
+        (LIST + QUANTITY, [{"memory": "4g"}, {"memory": "512m"}], "spec.memory"),
+        (OFFSET, [{"since": "2021-03-04T10:15:30+0000"}], "spec.since"),
+        (SERDE_NULL, [{"note": None}, {"note": "a"}, {"note": "b"}, {}], "spec.note"),
         ("missing field `host`", [{"route": {}}, {"route": {"host": "a"}}], "spec.route.host"),
     ],
 )
@@ -200,7 +263,7 @@ async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[
     assert (found.code, found.json["bad"], fields(found.json["possible"])) == (0, [], [f"p0 {possible}"])
     assert found.json["possible"][0]["commands"] == []
     printed = (await cli("scan", "--error", line)).out
-    assert "kubectl" not in printed
+    assert ("kubectl patch" in printed, "To decide:\n  " in printed) == (False, True)
     assert printed.endswith(": none shown to be bad, 1 possible\n")
 
 
@@ -214,7 +277,7 @@ async def test_two_projects_with_one_kind(server: FakeApiServer, cli: Cli) -> No
     create(server, "bad", {"size": "2"}, other)
     found = await cli("scan", "--error", go("string", "spec.size", "int32"), "-o", "json")
     assert (fields(found.json["bad"]), found.json["resource"]) == (["bad spec.size"], str(other))
-    assert "name the RESOURCE" in found.err
+    assert "naming the RESOURCE" in found.json["possible"][0]["note"]
 
 
 async def test_progress(server: FakeApiServer, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -235,7 +298,7 @@ async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypa
     found = await cli("scan", "--error", "-")
     assert found.out.splitlines()[:2] == [
         'understood: kind: NodePool; fault: a string that is not a duration; value: "1w" (not given: trail)',
-        "understood: kind: Shop; fault: a string that is not a quantity (not given: value, trail)",
+        "understood: kind: Shop; fault: a value that is not a quantity (not given: value, trail)",
     ]
     assert found.out.endswith("searched 2 objects of 2 resources in the whole cluster: 2 bad\n")
     assert "note: skipped 2 lines of more than 1 MB" in found.err
@@ -265,7 +328,7 @@ async def test_a_resource_that_cannot_be_listed(server: FakeApiServer, cli: Cli)
     server.faults.add(match(verb="list", resource=SHOPS), faults.status_answer(403, "Forbidden", "no"), times=None)
     found = await cli("scan", "--error", "failed to list *v1.Unicorn: " + WEEK)
     assert found.code == 2
-    assert found.out.endswith("none fits the error; 1 could not be listed\n")
+    assert found.out.endswith("none fits the error; 1 could not be listed; the cluster has no kind Unicorn\n")
     assert "has no kind Unicorn" in found.err
     assert "could not list shops.v1.shop.test: 403" in found.err
     assert "403" in (await cli("scan", "shops", "--error", WEEK)).error
@@ -297,3 +360,74 @@ async def test_a_secret(server: FakeApiServer, cli: Cli) -> None:
 async def test_what_it_cannot_use(cli: Cli, arguments: list[str], says: str) -> None:
     """When there is no error that it understands, it should exit with 2 and say what to try."""
     assert says in (await cli("scan", *arguments)).error
+
+
+async def test_a_neighbours_kind(server: FakeApiServer, cli: Cli) -> None:
+    """When a refused connection about one kind precedes the error about another, it should search only the second."""
+    server.add_resource(SHOPS)
+    create(server, "good", {"timeout": "1w"}, SHOPS)
+    create(server, "bad", {"timeout": "1w"})
+    lines = ["failed to list *v1.Shop: dial tcp: connection refused", LIST + WEEK]
+    for prefix in ("shop-7d9f8b6c5-x2v4k manager ", "Jan 31 12:00:00 node-1 k3s[812]: ", "any other tool > "):
+        found = await cli("scan", "--error", "\n".join(prefix + line for line in lines), "-o", "json")
+        assert (fields(found.json["bad"]), found.json["checked"]) == (["bad spec.timeout"], 1)
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        {"format": "duration"},
+        {"description": "A duration."},
+        {"description": "As time.ParseDuration, and also 1d or 1w."},
+    ],
+)
+async def test_likeness_without_a_kind(server: FakeApiServer, cli: Cli, schema: dict[str, str]) -> None:
+    """When the line has no kind and a schema allows the value, it should be possible, and the printed advice should decide."""
+    server.create(CRDS, nodepools_crd(timeout=TEXT | schema))
+    for name, timeout in {"a": "1w", "b": "1h", "c": "5m"}.items():
+        create(server, name, {"timeout": timeout})
+    found = await cli("scan", "--error", WEEK, "-o", "json")
+    assert (found.code, found.json["bad"], fields(found.json["possible"])) == (0, [], ["a spec.timeout"])
+    assert "decide" in found.json["possible"][0]["note"]
+    advice = (await cli("scan", "--error", WEEK)).out.partition("To decide:\n")[2].splitlines()[0]
+    words = [WEEK if word == "..." else word for word in shlex.split(advice.partition("kube-informer ")[2])]
+    assert fields((await cli(*words, "-o", "json")).json["bad"]) == ["a spec.timeout"]
+
+
+@pytest.mark.parametrize("line", [LIST + WEEK, f"other.test/v1, Kind=Shop: {WEEK}", f"controllerKind=NodePool {WEEK}"])
+async def test_another_cluster(cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, line: str) -> None:
+    """When the cluster has no such kind, it should exit with 2 and ask for the right cluster, and accuse no likeness."""
+    async with FakeApiServer([SHOPS]) as other:
+        monkeypatch.setenv("KUBECONFIG", str(other.kubeconfig(tmp_path / "other")))
+        create(other, "good", {"timeout": "1w"}, SHOPS)
+        found = await cli("scan", "--error", line, "-o", "json")
+    assert (found.code, found.json["bad"], len(found.json["missingKinds"])) == (2, [], 1)
+    assert "probably from another cluster" in found.err
+
+
+async def test_the_resource_that_the_user_names(server: FakeApiServer, cli: Cli) -> None:
+    """When the line's type is no kind of the cluster, the named resource should count; when it is one, it should say so."""
+    server.add_resource(SHOPS)
+    create(server, "a", {"timeout": "1w"})
+    assert (await cli("scan", "nodepools", "--error", f"failed to list *v1.Source: {WEEK}")).code == 1
+    found = await cli("scan", "nodepools", "--error", f"failed to list *v1.Shop: {WEEK}")
+    assert (found.code, "kubectl patch" in found.out) == (2, False)
+    assert "the log names shops.v1.shop.test, which was not searched" in found.err
+
+
+async def test_nothing_is_found(cli: Cli) -> None:
+    """When nothing fits, it should say what it has not searched and what to try next."""
+    found = await cli("scan", "--error", WEEK, "-n", "clusters")
+    assert found.code == 0
+    assert "not searched: built-in kinds, other namespaces, labels and annotations" in found.err
+    assert "leave out -n and the selectors; or name a kind that the program reads" in found.err
+    assert "not searched: other kinds, labels" in (await cli("scan", "--error", LIST + WEEK)).err
+
+
+async def test_an_error_of_pythons_client(server: FakeApiServer, cli: Cli) -> None:
+    """When Python's client has failed, it should say that nothing was searched, and print a command that finds the object."""
+    server.put_raw(PODS, "a", b'{"metadata":{"name":"a","namespace":"n"},"spec":{}}', namespace="n")
+    said = (await cli("scan", "--error", "ValueError: Invalid value for `containers`, must not be `None`")).error
+    assert "nothing was searched" in said
+    command = said.partition("and the field: ")[2].partition(";")[0]
+    assert fields((await cli(*command.split(), "-o", "json")).json["bad"]) == ["a spec.containers"]

@@ -31,7 +31,7 @@ ERRORS: list[tuple[str, Clues]] = [
     ('parsing time "today" as "2006-01-02T15:04:05Z07:00": cannot parse', Clues("timestamp", "string", "today")),
     ('parsing time ""today"" as ""2006-01-02T15:04:05Z07:00""', Clues("timestamp", "string", "today")),
     (r'parsing time "\"today\"" as "\"2006-01-02T15:04:05Z07:00\""', Clues("timestamp", "string", "today")),
-    (LIST + "quantities must match the regular expression '^([+-]?[0-9.]+)$'", Clues("quantity", "string", **SHOP)),
+    (LIST + "quantities must match the regular expression '^([+-]?[0-9.]+)$'", Clues("quantity", **SHOP)),
     ("unable to parse numeric part of quantity", Clues("quantity", "string")),
     ("unable to parse quantity's suffix", Clues("quantity", "string")),
     ("illegal base64 data at input byte 4", Clues("base64", "string")),

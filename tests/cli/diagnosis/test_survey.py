@@ -12,6 +12,7 @@ import pytest
 
 from informer import ApiListerWatcher, Resource
 from informer.cli.diagnosis import decoders
+from informer.cli.diagnosis.evidence import About
 from informer.cli.diagnosis.survey import Survey, diagnose
 from informer.core.problems import Path
 from informer.testing import FakeApiServer
@@ -44,7 +45,7 @@ async def test_generated_faults(form: str) -> None:
     async with FakeApiServer([WORKLOADS]) as server, server.api_client() as api:
 
         async def search(line: str) -> list[set[tuple[str, Path]]]:
-            survey = Survey(decoders.read(line), {}, kind_known=True, sensitive=False)
+            survey = Survey(decoders.read(line), About.THIS_KIND, WORKLOADS, {})
             found = await diagnose(ApiListerWatcher(api, WORKLOADS), [survey], 10)
             lists = (found.report.bad, found.possible)
             return [{(one.name, problem.path) for one in entries for problem in one.problems} for entries in lists]

@@ -1,0 +1,100 @@
+"""What the name of a field and its schema suggest about its type, by the habits of Kubernetes' APIs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from informer.checks.crd_schema import INT_OR_STRING, Schema
+
+Names: TypeAlias = Sequence[str | int | None]
+
+_NAMES = {
+    "duration": r"(?i:ttl|timeout|interval|duration|period|delay|after|before|window|maxage|expiry|deadline|frequency)$",
+    "quantity": r"(?i:cpu|memory|storage|size|sizelimit|capacity)$",
+    "timestamp": r"(?i:time|timestamp|date|until|since)$|At$",
+    "base64": r"(?i:data|bundle|certificate)$",
+}
+_FORMATS = {"duration": "duration", "timestamp": "date-time", "base64": "byte"}
+_DESCRIPTIONS = {
+    "duration": r"time\.Duration|ParseDuration|Go(?:lang)? duration",
+    "quantity": r"resource\.Quantity",
+    "timestamp": r"RFC ?3339",
+}
+_OWN_UNITS = re.compile(
+    r"\b[0-9]+[dwy]\b|\bh\W{1,8}d\b|(?i:unit|suffix|support|accept|exten)[^.]{0,80}\b(?:days?|weeks?|d|w)\b"
+)
+_STRING_MAPS = {"annotations", "labels", "matchLabels", "nodeSelector"}
+_TIMES = {"creationTimestamp", "lastHeartbeatTime", "lastProbeTime", "lastTransitionTime", "lastUpdateTime"}
+_INTS_OR_STRINGS = re.compile(r"(?i:port|maxSurge|maxUnavailable|minAvailable)$")
+_SHARED_PARTS = re.compile(r"(?i:template|containers|affinity|volumes|resources|storage)$")
+
+
+def _last_two(path: Names) -> tuple[str, str]:
+    """The name of the field, and that of the map or struct that holds the value."""
+    names = ["", "", *(step for step in path if isinstance(step, str))]
+    return names[-1], names[-2] if isinstance(path[-1], str) else names[-1]
+
+
+def name_suggests(fault: str, path: Names) -> bool:
+    """True when fields of this name mostly have the type that the decoder wants."""
+    name, holder = _last_two(path)
+    if fault == "string":
+        return holder in _STRING_MAPS
+    if fault == "quantity" and holder in {"limits", "requests"}:
+        return True
+    return fault in _NAMES and bool(re.search(_NAMES[fault], name))
+
+
+def name_shows(fault: str, path: Names) -> bool:
+    """True for a field that has the wanted type in Kubernetes' own structs, which other APIs embed."""
+    name, holder = _last_two(path)
+    if fault == "quantity":
+        return holder in {"limits", "requests"} and "resources" in path[-3:-1]
+    return fault == "timestamp" and name in _TIMES
+
+
+def may_be_text_or_number(path: Names, value: bytes) -> bool:
+    """True for a value such as `port: http` or `cpu: 1`, in a field that often takes both a string and a number."""
+    if _INTS_OR_STRINGS.search(_last_two(path)[0]):
+        return bool(re.fullmatch(rb'[0-9]+|"(?![0-9]+").*', value))
+    return name_suggests("quantity", path) and bool(re.match(rb'"?[0-9]', value))
+
+
+def is_shared(trail: Names) -> bool:
+    """True for a trail such as `spec.template.spec.containers.env`, which many kinds have."""
+    return bool(_SHARED_PARTS.search(str(trail[1])))
+
+
+def shows_the_type(fault: str, path: Names, value: bytes) -> bool:
+    """False for a right value that is right by chance: `0` is a duration, and Java's heap of `512m` a quantity."""
+    units = rb"[KMGTPE]i|m" if _last_two(path)[0].lower().endswith("cpu") else rb"[KMGTPE]i"
+    telling = {"duration": rb'".*[smh]"', "quantity": rb'"[0-9.]+(?:%b)"' % units, "base64": rb'"[^"]{16}.*'}
+    return bool(re.fullmatch(telling.get(fault, b".*"), value, re.DOTALL))
+
+
+def schema_suggests(fault: str, schema: Schema) -> bool:
+    """True when a schema describes a field as a duration, a quantity, a timestamp or base64, whichever the fault is."""
+    return fault in _NAMES and bool(
+        schema.get("format", "") == _FORMATS.get(fault)
+        or fault in str(schema.get("description", "")).lower()
+        or names_the_parser(fault, schema)
+        or (fault == "quantity" and schema.get(INT_OR_STRING) and "KMGTPE" in schema.get("pattern", ""))
+    )
+
+
+def names_the_parser(fault: str, schema: Schema) -> bool:
+    """True when a field's description names Go's type or the standard. `format: duration` does not: it allows `1w`."""
+    return fault in _DESCRIPTIONS and bool(re.search(_DESCRIPTIONS[fault], str(schema.get("description", ""))))
+
+
+def has_own_units(schema: Schema) -> bool:
+    """True when a field's description speaks of units that Go's durations lack."""
+    return bool(_OWN_UNITS.search(str(schema.get("description", ""))))
+
+
+def is_type_of(type_name: str, field: str) -> bool:
+    """True when a type may be named after a field, as `EnvVar` after `env` and `ContainerPort` after `ports`."""
+    stem = re.sub(r"(?:ies|y|s)$", "", field.lower()).removesuffix("data")  # ObjectMeta
+    return len(stem) > 2 and stem in type_name.rpartition(".")[2].lower()

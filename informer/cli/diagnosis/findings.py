@@ -1,0 +1,60 @@
+"""The verdict on the values at one place, and the problems that it makes of them."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from attrs import evolve, frozen
+
+from informer.checks.field_checks import FieldCheck
+from informer.cli.checks import UNKNOWN_FIELD, CheckOption
+from informer.codec.fields import Found, Steps
+from informer.core.problems import JsonType, Problem
+
+
+class Verdict(Enum):
+    """The result for a place. The two in doubt are shown as possible."""
+
+    GOOD = auto()
+    FIELD_IN_DOUBT = auto()
+    KIND_IN_DOUBT = auto()  # it is bad if the error is about this resource
+    BAD = auto()
+
+
+DOUBTS = {
+    Verdict.FIELD_IN_DOUBT: "the error may be about another field; the program's types or manual decide",
+    Verdict.KIND_IN_DOUBT: "the error may be about another kind; naming the RESOURCE that the program reads decides",
+}
+
+
+@frozen
+class Finding:
+    """The verdict on a place.
+
+    Attributes:
+        steps: the place's path.
+        option: the `--check` that finds the fault again, if there is one.
+        wanted: the rule that the error is about, if it is known.
+        types: of a right value, where no check says them.
+    """
+
+    verdict: Verdict
+    steps: Steps
+    option: CheckOption | None
+    wanted: FieldCheck | None
+    types: tuple[JsonType, ...]
+
+    def problem(self, found: Found) -> Problem:
+        """The problem of one value at this place."""
+        value = found.raw.decode("utf-8", "backslashreplace")
+        check = self.option.check if self.option else None
+        reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"
+        problem = Problem(found.path, value, reason, expected_types=self.types)
+        if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:
+            types = check.expected_types or problem.expected_types
+            problem = evolve(problem, expected=check.expected, expected_is_constant=True, expected_types=types)
+        if self.verdict in DOUBTS:
+            return evolve(problem, no_command=DOUBTS[self.verdict])
+        if self.option and self.option.kind == "absent":
+            return evolve(problem, no_command=UNKNOWN_FIELD)
+        return problem

@@ -1,0 +1,89 @@
+"""Chooses the resources in which to look for each error."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from attrs import Factory, define
+
+from informer.cli.diagnosis.clues import Clues
+from informer.cli.diagnosis.evidence import About
+from informer.client.discovery import Kind
+from informer.core.resource import Resource, built_in_kind
+
+
+@define
+class Plan:
+    """The errors to look for in each resource.
+
+    Attributes:
+        missing: the kinds that errors name and the cluster lacks.
+        elsewhere: the resources that errors name, other than the one that the user has named.
+        everywhere: all custom resources are searched, since an error names no kind that the cluster has.
+    """
+
+    errors: dict[Resource, list[tuple[Clues, About]]] = Factory(dict)
+    missing: list[str] = Factory(list)
+    elsewhere: list[Resource] = Factory(list)
+    everywhere: bool = False
+
+    @classmethod
+    def for_cluster(cls, errors: Sequence[Clues], kinds: Sequence[Kind]) -> Plan:
+        """Each error where its kind is, or else in all custom resources: a type need not be called as its kind is."""
+        plan = cls()
+        for clues in errors:
+            places = _called(kinds, clues.kind, clues.version, clues.group)
+            if not places:
+                plan.everywhere = True
+                hinted = _called(kinds, "" if clues.kind else clues.controller or _kind_of_struct(clues))
+                other = About.ANOTHER_KIND if clues.kind else About.ANY_KIND
+                places = {one: hinted.get(one, other) for one in _resources(kinds) if not built_in_kind(one)}
+                if (name := clues.kind or clues.controller) and not hinted and name not in plan.missing:
+                    plan.missing.append(name)
+            for resource, about in places.items():
+                plan.errors.setdefault(resource, []).append((clues, about))
+        return plan
+
+    @classmethod
+    def for_resource(cls, errors: Sequence[Clues], resource: Resource, kinds: Sequence[Kind]) -> Plan:
+        """The user's word counts, except for an error that names another kind of this very cluster."""
+        plan = cls({resource: []})
+        for clues in errors:
+            others = {} if is_named(resource, clues) else _called(kinds, clues.kind, clues.version, clues.group)
+            others = {one: about for one, about in others.items() if about is About.THIS_KIND}
+            plan.elsewhere += [one for one in others if one not in plan.elsewhere]
+            plan.errors[resource].append((clues, About.ANOTHER_KIND if others else About.THIS_KIND))
+        return plan
+
+
+def is_named(resource: Resource, clues: Clues) -> bool:
+    """False when an error names a kind with another name."""
+    return clues.kind.lower() in {"", resource.kind.lower(), resource.plural}
+
+
+def _called(kinds: Sequence[Kind], name: str, version: str = "", group: str = "") -> dict[Resource, About]:
+    """The resources of a kind; in the given version, if the server has that."""
+    named = [kind for kind in kinds if name and kind.is_called(name.lower()) and group in {"", kind.group}]
+    exact = [kind for kind in named if version in {"", kind.version}]
+    resources = _resources(exact or named)
+    return dict.fromkeys(resources, About.THIS_KIND if len(resources) == 1 and (exact or group) else About.THIS_NAME)
+
+
+def _kind_of_struct(clues: Clues) -> str:
+    """`Shop` for Go's `ShopSpec.spec.size`; none for `ShopSpec.spec.template.spec.size`, which is inside another kind."""
+    names = [name for name in clues.trail if name and not name[0].isupper()]
+    for part in ("spec", "status"):
+        if clues.struct.endswith(part.title()) and len(names) == 1 + (names[:1] == [part]):
+            return clues.struct.removesuffix(part.title())
+    return clues.struct if names in (["spec"], ["status"]) else ""
+
+
+def _resources(kinds: Sequence[Kind]) -> Sequence[Resource]:
+    """Each in the first of its versions, which is the preferred one."""
+    first: dict[tuple[str, str], Resource] = {}
+    for kind in kinds:
+        try:
+            first.setdefault((kind.group, kind.plural), kind.resource())
+        except ValueError:
+            continue  # no request can name it
+    return [*first.values()]
