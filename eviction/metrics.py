@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from eviction.throttle import EvictionThrottle
+from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry

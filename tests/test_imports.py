@@ -94,8 +94,15 @@ def test_the_two_packages() -> None:
         assert not found or layer(module) > layer("informer.informers.factory"), module
     for module, tree in modules("eviction").items():
         found = {name for name in imports(tree) if name.split(".")[0] == "informer"}
-        assert not found or module.startswith(("eviction._request", "eviction.drains.")), module
+        assert not found or module.startswith(("eviction.send.request", "eviction.drains.")), module
         assert all(layer(name) <= layer("informer.informers.factory") for name in found), module
+
+
+def test_what_decides_sends_nothing() -> None:
+    """When a module of `eviction` lies in a folder `decide`, it should import no module that sends."""
+    for module, tree in modules("eviction").items():
+        senders = {name for name in imports(tree) if "send" in name.split(".") or name.startswith("informer.client")}
+        assert not (senders and "decide" in module.split(".")), module
 
 
 @pytest.mark.parametrize(
@@ -123,7 +130,7 @@ def test_cost_of_an_import(statement: str, forbidden: list[str]) -> None:
 def test_eviction_pieces_work_alone(module: str) -> None:
     """When a controller takes one piece of `eviction`, it should need neither Kubernetes nor asyncio, at any time."""
     known, graph = modules("eviction"), imported_modules("eviction")
-    todo, seen = {f"eviction.{module}"}, set[str]()
+    todo, seen = {f"eviction.decide.{module}"}, set[str]()
     while todo:
         name = todo.pop()
         seen.add(name)

@@ -13,22 +13,32 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from eviction.deadline import Deadline
-from eviction.drains import cluster
-from eviction.drains.cluster import BUDGETS, NODES, PODS, REQUESTS_AT_ONCE, Client, Node, Pod, run_all
-from eviction.drains.comebacks import Comebacks
-from eviction.drains.evictor import Evictor
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import PATIENCE_SECONDS, State
+from eviction.decide.deadline import Deadline
+from eviction.decide.requeue import Requeue
+from eviction.decide.throttle import EvictionThrottle
+from eviction.drains.decide.comebacks import Comebacks
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PATIENCE_SECONDS, State
+from eviction.drains.decide.replicas import CREATED_SECONDS, Replicas
+from eviction.drains.decide.rules import Rules, limit_seconds, node_names, require_flags
+from eviction.drains.objects import (
+    BUDGETS,
+    NODES,
+    PODS,
+    Node,
+    Pod,
+    decode_node,
+    decode_pod,
+    last_state,
+    require_node_name,
+)
 from eviction.drains.progress import NodeProgress, drained, timed_out
-from eviction.drains.reader import NodeReader
-from eviction.drains.replicas import CREATED_SECONDS, Replicas
-from eviction.drains.rules import Rules, limit_seconds, node_names, require_flags
-from eviction.drains.volumes import Attachments, NodeVolumes
-from eviction.drains.watches import Watch, last_state
+from eviction.drains.send.evictor import Evictor
+from eviction.drains.send.reader import NodeReader
+from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
+from eviction.drains.send.volumes import Attachments, NodeVolumes
+from eviction.drains.send.watches import Watch
 from eviction.metrics import EvictionMetrics
-from eviction.requeue import Requeue
-from eviction.throttle import EvictionThrottle
 from informer.core.changes import Change, Quarantined, Removed
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
@@ -171,10 +181,8 @@ class Drainer:
         polls = "a drain would not have to poll"
         interval = min(throttle.interval, retry_seconds)
         waits = f"a drain would use a budget as soon as it opens, instead of asking every {interval:g} s"
-        self._pod_watch = Watch(factory, [PODS], by_node, cluster.decode_pod, self._on_pod, polls)
-        self._node_watch = Watch(
-            factory, [NODES], ["spec.unschedulable=true"], cluster.decode_node, self._on_node, polls
-        )
+        self._pod_watch = Watch(factory, [PODS], by_node, decode_pod, self._on_pod, polls)
+        self._node_watch = Watch(factory, [NODES], ["spec.unschedulable=true"], decode_node, self._on_node, polls)
         self._budget_watch = Watch(factory, BUDGETS, ["metadata.name!="], KubeObject.to_dict, self._on_budget, waits)
         self._watches = [self._pod_watch, self._node_watch, *([] if disable_eviction else [self._budget_watch])]
         if disable_eviction:
@@ -195,7 +203,7 @@ class Drainer:
             TypeError: `node` is not a text, or `deadline` not a `Deadline`.
             ValueError: No node can have this name, it is not one of `nodes`, or the timeout is not valid.
         """
-        cluster.require_node_name(node)
+        require_node_name(node)
         if self._only is not None and node not in self._only:
             raise ValueError(
                 f"{node} is not among the `nodes` of this Drainer; leave that argument out to drain any node"

@@ -9,16 +9,17 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from eviction._backoff import needs_human
-from eviction.deadline import Deadline
-from eviction.drains import cluster
-from eviction.drains.cluster import Client, run_all
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import PodState, State
+from eviction.decide.backoff import needs_human
+from eviction.decide.deadline import Deadline
+from eviction.decide.refusal import RefusalKind
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PodState, State
+from eviction.drains.decide.rules import Rules
+from eviction.drains.decide.turns import KnownBudget
+from eviction.drains.objects import BUDGETS
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
-from eviction.drains.rules import Rules
-from eviction.drains.turns import KnownBudget
-from eviction.refusal import RefusalKind
+from eviction.drains.send import requests
+from eviction.drains.send.requests import Client, run_all
 from informer.core.errors import ApiError
 
 KUBECTL_RETRY_SECONDS: Final = 5.0
@@ -69,20 +70,20 @@ class DryRun:
             progress,
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
-            problem="" if error is None else NO_SUCH_NODE if cluster.is_missing(name, error) else str(error),
+            problem="" if error is None else NO_SUCH_NODE if requests.is_missing(name, error) else str(error),
             blocked={key: why for key, why in reasons.items() if key not in allowed},
             evicted=tuple(sorted(allowed)),
             dry_run=True,
         )
 
     async def _read(self, state: NodeState) -> None:
-        node, server_time = await cluster.read_node(self._client, state.name)
-        state.on_list(node, await cluster.list_pods(self._client, state.name), 0, server_ahead=server_time)
+        node, server_time = await requests.read_node(self._client, state.name)
+        state.on_list(node, await requests.list_pods(self._client, state.name), 0, server_ahead=server_time)
         if not node.spec.unschedulable:
-            await cluster.set_cordoned(self._client, state.name, cordoned=True, dry_run=True)
+            await requests.set_cordoned(self._client, state.name, cordoned=True, dry_run=True)
 
     async def _ask(self, pod: PodState, allowed: set[str]) -> None:
-        refusal = await cluster.remove_pod(
+        refusal = await requests.remove_pod(
             self._client, pod.ref, self._rules.grace_period, delete=self._rules.disable_eviction, dry_run=True
         )
         pod.attempts.refusal = refusal if refusal is not None and refusal.blocks else None
@@ -104,10 +105,10 @@ class DryRun:
         return bool(pod.waits_for)
 
     async def _read_budgets(self, namespace: str) -> None:
-        for resource in cluster.BUDGETS:
+        for resource in BUDGETS:
             try:
                 found = [
-                    one.to_dict() async for one in cluster.list_objects(self._client, resource, namespace=namespace)
+                    one.to_dict() async for one in requests.list_objects(self._client, resource, namespace=namespace)
                 ]
             except ApiError as error:
                 if error.status != 404:

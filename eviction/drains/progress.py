@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping
 
 from attrs import asdict, evolve, field, frozen
 
-from eviction.evict import SHOWN_PODS
-from eviction.requeue import Requeue
+from eviction.decide.pods import SHOWN_PODS
+from eviction.decide.requeue import Requeue
 from informer.core.errors import InformerError
 
 _log = logging.getLogger("eviction.drain")

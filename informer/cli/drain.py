@@ -15,10 +15,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from eviction.drains.cluster import NODES, REQUESTS_AT_ONCE, Client, Node, is_missing, list_objects, read_node, run_all
-from eviction.drains.commands import drain
+from eviction.drains.decide.rules import node_names
+from eviction.drains.drain import drain
+from eviction.drains.objects import NODES, Node
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, NodeProgress, timed_out
-from eviction.drains.rules import node_names
+from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, is_missing, list_objects, read_node, run_all
 from informer.cli.drain_display import Lines, LiveLines, with_flags
 from informer.cli.errors import CommandError, explain, one_line
 from informer.client.connection import connect

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer import _moved
 from informer.controller.context import Context
 from informer.controller.controller import Controller

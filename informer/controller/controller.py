@@ -13,7 +13,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, is_gone, require_awaitable

@@ -7,7 +7,7 @@ from datetime import timedelta
 from inspect import isawaitable
 from typing import TypeVar
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.core.errors import ApiError, NotSyncedError
 
 T = TypeVar("T")

@@ -6,7 +6,7 @@ import logging
 
 from attrs import frozen
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.failures import TerminalError, is_expected, is_namespace_terminating, is_race
 from informer.controller.leaderelection.elector import NotLeaderError

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.cache.handlers import Registration
 from informer.cache.reflector_state import is_decimal
 from informer.cache.store import Cache

@@ -35,7 +35,7 @@ from typing import Generic, TypeVar
 import msgspec
 from attrs import field, frozen
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.controller.failures import retry_delay
 from informer.core._aio import TimeSlice
 

@@ -13,7 +13,7 @@ import eviction
 @pytest.mark.parametrize("name", ["throttle", "requeue", "pass_results", "deadline", "refusal"])
 def test_the_ten_lines_of_each_module_work(name: str) -> None:
     """When the example in a module's docstring is run, it should do what it shows."""
-    result = doctest.testmod(importlib.import_module(f"eviction.{name}"))
+    result = doctest.testmod(importlib.import_module(f"eviction.decide.{name}"))
     assert result.attempted >= 3
     assert result.failed == 0
 

@@ -24,7 +24,7 @@ from eviction import (
     evict,
     evict_node,
 )
-from eviction.evict import EvictResult
+from eviction.send.evict import EvictResult
 from informer import KubeObject
 
 from .evicting import EVICTED, GONE, OVERLOAD, SEVERAL, Clock, FakeApi, Response, by_budget, pod, status

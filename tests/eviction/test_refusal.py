@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from kubernetes_asyncio.client import ApiException
 
 from eviction import Refusal, RefusalKind, classify_refusal
-from eviction.refusal import classify
+from eviction.decide.refusal import classify
 
 from .evicting import BUDGET_TEXT, GONE, OVERLOAD, SEVERAL, Response, by_budget, status
 
@@ -345,6 +345,6 @@ def test_nothing_of_a_header_reaches_the_message() -> None:
 
 def test_classify_takes_what_the_package_read_itself() -> None:
     """When evict has read an answer, the same rules should apply."""
-    from eviction._status import read_response
+    from eviction.decide.status import read_response
 
     assert classify(read_response(429, OVERLOAD.headers, OVERLOAD.body)) == classify_refusal(raised(OVERLOAD))

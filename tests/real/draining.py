@@ -14,7 +14,7 @@ from aiohttp import web
 from attrs import define, field
 from kubernetes_asyncio.client import ApiException
 
-from eviction.drains.cluster import NODES, PODS
+from eviction.drains.objects import NODES, PODS
 from informer import Resource
 from informer.core.tasks import TaskGroup
 from informer.testing.eviction import BUDGETS

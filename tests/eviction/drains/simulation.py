@@ -14,8 +14,8 @@ from typing import Any
 
 from attrs import define
 
-from eviction.drains.cluster import NODES, PODS
-from eviction.drains.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction.drains.objects import NODES, PODS
+from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import Resource
 from informer.testing import FakeApiServer, StatusError, SubresourceCall, match, virtual
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget

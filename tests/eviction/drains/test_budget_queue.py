@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from eviction import PodRef
-from eviction._budget import Budget
-from eviction.drains.budget_queue import BudgetQueue, Claim, decide
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import PENDING, Attempts, PodState, State
+from eviction.decide.budget import Budget
+from eviction.drains.decide.budget_queue import BudgetQueue, Claim, decide
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PENDING, Attempts, PodState, State
 
 NOW = 100.0
 RULES: Any = None

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from eviction import Drainer, NodeProgress, drain
-from eviction.drains.pod_state import MOVES, Event, State
-from eviction.drains.volumes import CLAIMS
+from eviction.drains.decide.pod_state import MOVES, Event, State
+from eviction.drains.send.volumes import CLAIMS
 from informer import InformerFactory
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget

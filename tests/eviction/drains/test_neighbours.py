@@ -22,7 +22,7 @@ from eviction import (
     evict_node,
     pods_to_evict,
 )
-from eviction.drains.volumes import ATTACHMENTS, CLAIMS, VOLUMES
+from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS, VOLUMES
 from informer import InformerFactory, Resource
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget

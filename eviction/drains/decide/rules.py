@@ -9,10 +9,10 @@ from typing import Final
 
 from attrs import frozen
 
-from eviction._seconds import at_least
-from eviction.drains.cluster import Pod, require_node_name
-from eviction.drains.pod_state import Order
-from eviction.pods import FINISHED, is_daemon, losses, stays
+from eviction.decide.pods import FINISHED, is_daemon, losses, stays
+from eviction.decide.seconds import at_least
+from eviction.drains.decide.pod_state import Order
+from eviction.drains.objects import Pod, require_node_name
 from informer.core.objects import KubeObject
 from informer.core.selectors import compile_label_selector, require_selector
 

@@ -17,11 +17,12 @@ from __future__ import annotations
 
 import enum
 import re
+from collections.abc import Mapping
 from typing import Final
 
 from attrs import frozen
 
-from eviction._status import Answer, read_exception
+from eviction.decide.status import Answer, read_exception
 
 
 class RefusalKind(enum.StrEnum):
@@ -57,6 +58,14 @@ class RefusalKind(enum.StrEnum):
 
 _OVER = frozenset({RefusalKind.GONE, RefusalKind.REPLACED})
 
+BUDGET_KINDS: Final = frozenset(
+    {
+        RefusalKind.BUDGET,
+        RefusalKind.BUDGET_NOT_OBSERVED,
+        RefusalKind.BUDGET_SYNC_FAILED,
+        RefusalKind.SEVERAL_BUDGETS,
+    }
+)
 UNANSWERED: Final = frozenset({RefusalKind.TRANSIENT, RefusalKind.OVERLOADED})
 """The request may have reached no webhook and no budget."""
 
@@ -169,3 +178,24 @@ def _too_many_requests(answer: Answer) -> RefusalKind:
     if not answer.causes and _VIOLATES.search(answer.message):
         return RefusalKind.BUDGET  # servers before causes existed
     return RefusalKind.WEBHOOK_WAIT
+
+
+# The server's own text counts healthy pods and changes with each of them. A condition must not.
+_REASONS: Final[Mapping[RefusalKind, str]] = {
+    RefusalKind.BUDGET: "disruption budget{budget} allows no disruption",
+    RefusalKind.BUDGET_NOT_OBSERVED: "disruption budget{budget} is still being processed",
+    RefusalKind.BUDGET_SYNC_FAILED: "disruption budget{budget} failed to sync",
+    RefusalKind.SEVERAL_BUDGETS: "more than one disruption budget selects it",
+    RefusalKind.OVERLOADED: "the API server is overloaded",
+    RefusalKind.TRANSIENT: "no usable answer from the API server",
+    RefusalKind.CONFLICT: "changed by another client at the same moment",
+    RefusalKind.NAMESPACE_TERMINATING: "its namespace is being deleted",
+}
+
+
+def describe_refusal(refusal: Refusal) -> str:
+    """Return the reason of a refusal in words that stay the same from one attempt to the next."""
+    text = _REASONS.get(refusal.kind)
+    if text is None:
+        return f"{refusal.kind}: {refusal.message}"
+    return text.format(budget=f" {refusal.budget}" if refusal.budget else "")

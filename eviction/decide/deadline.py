@@ -22,8 +22,8 @@ from typing import Final, Literal
 
 from attrs import field, frozen
 
-from eviction._seconds import at_least
-from eviction.requeue import Requeue, soonest
+from eviction.decide.requeue import Requeue, soonest
+from eviction.decide.seconds import at_least
 
 # Event loops fire timers up to their clock's resolution early: the pass that a timer starts must see the deadline passed.
 _TICK: Final = 1e-6

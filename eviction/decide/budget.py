@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, Self, TypeAlias
 
 from attrs import define
 
-from eviction.pods import FINISHED, PodRef, identity, read
+from eviction.decide.pods import FINISHED, PodRef, identity, read
 
 MIN_GAP: Final = 1.0
 """Seconds between a refusal and the attempt that a change of its budget allows."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from attrs import define, field
 
-from eviction.drains.pod_state import LEAVING, PodState, State
+from eviction.drains.decide.pod_state import LEAVING, PodState, State
 
 
 @define(eq=False)

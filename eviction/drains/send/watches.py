@@ -6,12 +6,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from attrs import define, field
 
-from eviction.drains.cluster import Client, Failures
-from informer.core.changes import Added, Change, Removed, Updated
+from eviction.drains.send.requests import Client, Failures
+from informer.core.changes import Change
 from informer.core.errors import ApiError, SyncError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
@@ -21,7 +21,6 @@ from informer.listerwatcher.protocol import ListOptions, WatchOptions
 
 _log = logging.getLogger("eviction.drain")
 
-T = TypeVar("T")
 
 _START_SECONDS: Final = 5.0
 _ASK_AGAIN_SECONDS: Final = 300.0
@@ -113,10 +112,3 @@ class Watch:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)
         return _ASK_AGAIN_SECONDS if self._failures.needs_human and error.status != 401 else self._failures.retry_in
-
-
-def last_state(change: Change[T]) -> T | None:
-    """Return the last readable state of the object that changed."""
-    if isinstance(change, Added | Removed):
-        return change.object
-    return change.new if isinstance(change, Updated) else change.old

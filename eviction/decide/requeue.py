@@ -1,6 +1,6 @@
 """The time of the next pass: none, now, or after some seconds. Of many answers the earliest counts.
 
->>> from eviction.requeue import Requeue, soonest
+>>> from eviction.decide.requeue import Requeue, soonest
 >>> soonest(Requeue.after(30), None, Requeue.after(2))
 Requeue(delay=2.0)
 >>> Requeue.after(-5) == Requeue.NOW, Requeue.NOW == Requeue.DONE
@@ -15,7 +15,7 @@ from typing import ClassVar
 
 from attrs import field, frozen
 
-from eviction._seconds import at_least, seconds
+from eviction.decide.seconds import at_least, seconds
 
 
 def _delay(value: float | None) -> float | None:

@@ -7,13 +7,16 @@ from typing import Final
 
 from attrs import define, frozen
 
-from eviction._status import MAX_RETRY_AFTER
-from eviction.refusal import Refusal, RefusalKind
+from eviction.decide.refusal import Refusal, RefusalKind
+from eviction.decide.status import MAX_RETRY_AFTER
 
 SETTLING_SECONDS: Final = 10.0
 """Wait for a state that the cluster leaves by itself. Servers after 1.20 ask for this with "still being processed"."""
 
 MAX_OVERLOAD_SECONDS: Final = 30.0
+
+MAX_REFUSALS: Final = 3
+"""Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
 
 NEEDS_HUMAN: Final = frozenset({RefusalKind.SEVERAL_BUDGETS, RefusalKind.FORBIDDEN, RefusalKind.INVALID})
 """Refusals that only a person can end. Such a pod must not slow down the other pods of its node, which only need time."""

@@ -6,23 +6,21 @@ import enum
 from collections.abc import Hashable, Iterable, Mapping
 from datetime import timedelta
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import evolve, frozen
 
-from eviction._backoff import needs_human
-from eviction._seconds import at_least
-from eviction.deadline import Deadline
-from eviction.pods import PodLike, PodRef
-from eviction.refusal import Refusal, RefusalKind
-from eviction.requeue import Requeue
-from eviction.throttle import Denied, EvictionThrottle, Permit
+from eviction.decide.backoff import needs_human
+from eviction.decide.deadline import Deadline
+from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
+from eviction.decide.refusal import BUDGET_KINDS, Refusal, RefusalKind, describe_refusal
+from eviction.decide.requeue import Requeue
+from eviction.decide.seconds import at_least
+from eviction.decide.throttle import Denied, EvictionThrottle, Permit
 
 if TYPE_CHECKING:
-    from eviction.budgets import BudgetIndex
+    from eviction.decide.budget_index import BudgetIndex
     from eviction.metrics import EvictionMetrics
-
-SHOWN_PODS: Final = 5
 
 
 class CallsApi(Protocol):
@@ -112,16 +110,16 @@ async def evict(
         TypeError: `api_client` cannot send requests.
         ValueError: The pod has no name, namespace or uid, the timeout is not positive, or the grace period is negative.
     """
-    from eviction import _request  # noqa: PLC0415 - importing `eviction` must import neither `informer` nor asyncio
+    from eviction.send import request  # noqa: PLC0415 - importing `eviction` must import neither `informer` nor asyncio
 
-    client = _request.client_of(api_client)
+    client = request.client_of(api_client)
     ref = PodRef.of(pod)
     if (limit := at_least(0.0, timeout, "timeout")) == 0:
         raise ValueError("timeout must be more than zero")
     _require_grace_period(grace_period)
     if ref.terminating:
         return EvictResult(ref, Outcome.TERMINATING)
-    refusal = await _request.post_eviction(client, ref, limit, dry_run=dry_run, grace_period=grace_period)
+    refusal = await request.post_eviction(client, ref, limit, dry_run=dry_run, grace_period=grace_period)
     if refusal is None:
         return EvictResult(ref, Outcome.EVICTED)
     return EvictResult(ref, Outcome.REFUSED, refusal) if refusal.blocks else EvictResult(ref, Outcome.GONE)
@@ -165,12 +163,12 @@ async def evict_node(
         ValueError: `concurrency` is less than one, the grace period is negative, or a pod has no name, namespace or uid.
         TypeError: `api_client` cannot send requests.
     """
-    from eviction import _request  # noqa: PLC0415 - as above
+    from eviction.send import request  # noqa: PLC0415 - as above
 
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
     _require_grace_period(grace_period)
-    client = _request.client_of(api_client)
+    client = request.client_of(api_client)
     deadline = Deadline() if deadline is None else deadline
     refs = sorted({PodRef.of(pod) for pod in pods}, key=lambda pod: (pod.namespace, pod.name, pod.uid))
     if deadline.expired:
@@ -209,16 +207,6 @@ async def evict_node(
     if metrics is not None:
         metrics.passed(node, blocked=bool(result.blocked))
     return evolve(result, requeue=deadline.clamp(permit.requeue))
-
-
-BUDGET_KINDS: Final = frozenset(
-    {
-        RefusalKind.BUDGET,
-        RefusalKind.BUDGET_NOT_OBSERVED,
-        RefusalKind.BUDGET_SYNC_FAILED,
-        RefusalKind.SEVERAL_BUDGETS,
-    }
-)
 
 
 @frozen
@@ -300,18 +288,6 @@ def _answer(permit: Permit, result: NodeResult) -> None:
 
 # ---------------------------------------------------------------- the text of a status condition
 
-# The server's own text counts healthy pods and changes with each of them. A condition must not.
-_REASONS: Final[Mapping[RefusalKind, str]] = {
-    RefusalKind.BUDGET: "disruption budget{budget} allows no disruption",
-    RefusalKind.BUDGET_NOT_OBSERVED: "disruption budget{budget} is still being processed",
-    RefusalKind.BUDGET_SYNC_FAILED: "disruption budget{budget} failed to sync",
-    RefusalKind.SEVERAL_BUDGETS: "more than one disruption budget selects it",
-    RefusalKind.OVERLOADED: "the API server is overloaded",
-    RefusalKind.TRANSIENT: "no usable answer from the API server",
-    RefusalKind.CONFLICT: "changed by another client at the same moment",
-    RefusalKind.NAMESPACE_TERMINATING: "its namespace is being deleted",
-}
-
 
 def _describe(node: Hashable, blocked: Mapping[PodRef, Refusal]) -> str:
     """Return one line about the blocked pods of a node; empty if there are none."""
@@ -322,11 +298,3 @@ def _describe(node: Hashable, blocked: Mapping[PodRef, Refusal]) -> str:
     name = node[0] if isinstance(node, tuple) and node else node  # of a key such as (name, uid)
     pods = "pod" if len(lines) == 1 else "pods"
     return f"{name}: {len(lines)} {pods} not evicted: {', '.join(lines[:SHOWN_PODS])}{more}"
-
-
-def describe_refusal(refusal: Refusal) -> str:
-    """Return the reason of a refusal in words that stay the same from one attempt to the next."""
-    text = _REASONS.get(refusal.kind)
-    if text is None:
-        return f"{refusal.kind}: {refusal.message}"
-    return text.format(budget=f" {refusal.budget}" if refusal.budget else "")

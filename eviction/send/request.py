@@ -12,9 +12,9 @@ from weakref import WeakKeyDictionary
 
 from aiohttp import ClientError
 
-from eviction._status import Answer, read_response
-from eviction.pods import PodRef
-from eviction.refusal import Refusal, RefusalKind, classify, classify_refusal
+from eviction.decide.pods import PodRef
+from eviction.decide.refusal import Refusal, RefusalKind, classify, classify_refusal
+from eviction.decide.status import Answer, read_response
 from informer.client.http.api_client import find_api_client
 from informer.client.http.redirects import RedirectedError
 from informer.client.http.single_request import Reply, exchange

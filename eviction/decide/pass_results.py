@@ -21,9 +21,9 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from eviction._seconds import at_least
-from eviction.deadline import Deadline
-from eviction.requeue import Requeue, soonest
+from eviction.decide.deadline import Deadline
+from eviction.decide.requeue import Requeue, soonest
+from eviction.decide.seconds import at_least
 
 # Seconds that do not count on the real clock, so that a short pass returns its delays as they were reported, in any order.
 _INSTANT: Final = 0.1

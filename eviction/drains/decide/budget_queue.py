@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 from attrs import define, field
 
-from eviction._budget import Budget
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import PATIENCE_SECONDS, PENDING, PodState, State
+from eviction.decide.budget import Budget
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PATIENCE_SECONDS, PENDING, PodState, State
 from informer.core.timers import EARLY
 
 _RECHECK_SECONDS: Final = 1.0

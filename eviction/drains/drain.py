@@ -16,18 +16,18 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from eviction.deadline import Deadline
-from eviction.drains import cluster
-from eviction.drains.cluster import REQUESTS_AT_ONCE, Client, run_all
+from eviction.decide.deadline import Deadline
+from eviction.decide.requeue import Requeue
+from eviction.decide.throttle import EvictionThrottle
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.rules import Rules, limit_seconds, node_names, require_flags
 from eviction.drains.drainer import BYPASSED, Drainer
 from eviction.drains.dry_run import KUBECTL_RETRY_SECONDS, DryRun
-from eviction.drains.node_state import NodeState
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, DrainResult, NodeProgress, timed_out
-from eviction.drains.rules import Rules, limit_seconds, node_names, require_flags
-from eviction.evict import CallsApi
+from eviction.drains.send import requests
+from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
 from eviction.metrics import EvictionMetrics
-from eviction.requeue import Requeue
-from eviction.throttle import EvictionThrottle
+from eviction.send.evict import CallsApi
 from informer.client.http.api_client import find_api_client
 from informer.core.errors import ApiError
 from informer.core.timers import EARLY
@@ -47,7 +47,7 @@ async def cordon(api_client: CallsApi, node: str, /) -> None:
     Raises:
         ApiError: The server refused or did not answer; 404 if there is no such node.
     """
-    await cluster.set_cordoned(Client(find_api_client(api_client)), node, cordoned=True)
+    await requests.set_cordoned(Client(find_api_client(api_client)), node, cordoned=True)
 
 
 async def uncordon(api_client: CallsApi, node: str, /) -> None:
@@ -56,7 +56,7 @@ async def uncordon(api_client: CallsApi, node: str, /) -> None:
     Raises:
         ApiError: As `cordon`.
     """
-    await cluster.set_cordoned(Client(find_api_client(api_client)), node, cordoned=False)
+    await requests.set_cordoned(Client(find_api_client(api_client)), node, cordoned=False)
 
 
 async def drain(
@@ -241,9 +241,9 @@ class _Run:
         state, known = NodeState(name, self.rules), self.latest[name]
 
         async def read() -> None:
-            node, server_time = await cluster.read_node(self.client, name)
+            node, server_time = await requests.read_node(self.client, name)
             if node.spec.unschedulable:  # else the caller has put it back to use, and it must not be cordoned again
-                state.on_list(node, await cluster.list_pods(self.client, name), 0, server_ahead=server_time)
+                state.on_list(node, await requests.list_pods(self.client, name), 0, server_ahead=server_time)
 
         await self._attempt(read)
         found = {pod.ref.key for pod in state.pending() + state.leaving(0)} | state.unreadable.keys()
@@ -251,13 +251,13 @@ class _Run:
 
     async def _cordon(self, name: str) -> None:
         """Add a node to `cordoned`, or report it as failed."""
-        failures, give_up_at, clock = cluster.Failures(), math.inf, asyncio.get_running_loop().time
+        failures, give_up_at, clock = requests.Failures(), math.inf, asyncio.get_running_loop().time
         while error := await self._attempt(partial(self._cordon_once, name)):
             failures.add(error)
             # An outage is waited for until the deadline, if there is one.
             outage = self.deadline.remaining() is not None and not await self._server_answers()
             give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
-            missing = cluster.is_missing(name, error)
+            missing = requests.is_missing(name, error)
             failed = missing or failures.needs_human or clock() >= give_up_at
             progress = NodeProgress(name, failed=failed, problem=NO_SUCH_NODE if missing else f"not cordoned: {error}")
             await self._report(progress)
@@ -270,9 +270,9 @@ class _Run:
         self.cordoned.add(name)
 
     async def _cordon_once(self, name: str) -> None:
-        node, _ = await cluster.read_node(self.client, name)
+        node, _ = await requests.read_node(self.client, name)
         if not node.spec.unschedulable:
-            await cluster.set_cordoned(self.client, name, cordoned=True)
+            await requests.set_cordoned(self.client, name, cordoned=True)
 
     async def _server_answers(self) -> bool:
         return bool(self.cordoned) and await self._attempt(partial(self._cordon_once, min(self.cordoned))) is None

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction._budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - released here
-from eviction._seconds import at_least
-from eviction.pods import FINISHED, PodLike, PodRef, identity, read
-from eviction.refusal import UNANSWERED, Refusal, RefusalKind
-from eviction.throttle import EvictionThrottle
+from eviction.decide.budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - released here
+from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
+from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
+from eviction.decide.seconds import at_least
+from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics

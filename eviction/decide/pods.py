@@ -9,6 +9,8 @@ from typing import Any, Final, Protocol, Self, TypeAlias
 from attrs import field, frozen
 
 FINISHED: Final = frozenset({"Succeeded", "Failed"})
+SHOWN_PODS: Final = 5
+"""A text for a status condition names so many pods."""
 
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _CAMEL: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")

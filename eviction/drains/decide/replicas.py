@@ -12,9 +12,9 @@ from typing import Final
 
 from attrs import define, field
 
-from eviction.drains.cluster import Pod
-from eviction.drains.pod_state import LEAVING, PodState, State
-from eviction.pods import FINISHED
+from eviction.decide.pods import FINISHED
+from eviction.drains.decide.pod_state import LEAVING, PodState, State
+from eviction.drains.objects import Pod
 
 CREATED_SECONDS: Final = 2.0
 """By so long after a pod is gone, a controller that is not busy has made its replacement."""

@@ -14,8 +14,9 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from eviction.drains.cluster import Client, Node, list_objects, read_object
-from eviction.pods import read
+from eviction.decide.pods import read
+from eviction.drains.objects import Node
+from eviction.drains.send.requests import Client, list_objects, read_object
 from informer.core.errors import ApiError
 from informer.core.resource import Resource
 

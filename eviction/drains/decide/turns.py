@@ -7,15 +7,14 @@ import math
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from eviction._budget import Budget, Place, unprotected
-from eviction.drains.budget_queue import BudgetQueue, Claim, Decision, decide
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import PATIENCE_SECONDS, PodState
-from eviction.drains.watches import last_state
-from eviction.evict import describe_refusal
+from eviction.decide.budget import Budget, Place, unprotected
+from eviction.decide.pods import read
+from eviction.decide.refusal import Refusal, RefusalKind, describe_refusal
+from eviction.drains.decide.budget_queue import BudgetQueue, Claim, Decision, decide
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PATIENCE_SECONDS, PodState
+from eviction.drains.objects import last_state
 from eviction.metrics import EvictionMetrics
-from eviction.pods import read
-from eviction.refusal import Refusal, RefusalKind
 from informer.core.changes import Added, Change, Updated
 
 Groups = dict[Place | None, list[PodState]]

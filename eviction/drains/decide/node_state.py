@@ -10,14 +10,14 @@ from typing import Final
 
 from attrs import define, field
 
-from eviction.drains.cluster import Node, Pod, PodList
-from eviction.drains.comebacks import Comebacks
-from eviction.drains.pod_state import LEAVING, PENDING, Event, Order, PodState, State
+from eviction.decide.pods import FINISHED
+from eviction.decide.refusal import Refusal
+from eviction.drains.decide.comebacks import Comebacks
+from eviction.drains.decide.pod_state import LEAVING, PENDING, Event, Order, PodState, State
+from eviction.drains.decide.replicas import Replicas
+from eviction.drains.decide.rules import Rules
+from eviction.drains.objects import Node, Pod, PodList
 from eviction.drains.progress import NodeProgress
-from eviction.drains.replicas import Replicas
-from eviction.drains.rules import Rules
-from eviction.pods import FINISHED
-from eviction.refusal import Refusal
 from informer.core.timers import EARLY
 
 _MAX_RETURNS: Final = 3

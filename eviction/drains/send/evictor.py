@@ -8,18 +8,19 @@ from collections.abc import Callable, Hashable
 from contextlib import suppress
 from typing import Final
 
-from eviction._backoff import needs_human, requested_wait
-from eviction._budget import MIN_GAP, Place
-from eviction.deadline import Deadline
-from eviction.drains.budget_queue import BudgetQueue
-from eviction.drains.cluster import Client, Pod, find_pods, remove_pod, run_all
-from eviction.drains.node_state import NodeState
-from eviction.drains.pod_state import LEAVING, PATIENCE_SECONDS, Event, Order, PodState, State
-from eviction.drains.turns import Turns
-from eviction.evict import Outcome
+from eviction.decide.backoff import needs_human, requested_wait
+from eviction.decide.budget import MIN_GAP, Place
+from eviction.decide.deadline import Deadline
+from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
+from eviction.decide.throttle import EvictionThrottle
+from eviction.drains.decide.budget_queue import BudgetQueue
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import LEAVING, PATIENCE_SECONDS, Event, Order, PodState, State
+from eviction.drains.decide.turns import Turns
+from eviction.drains.objects import Pod
+from eviction.drains.send.requests import Client, find_pods, remove_pod, run_all
 from eviction.metrics import EvictionMetrics, PartOfKey
-from eviction.refusal import UNANSWERED, Refusal, RefusalKind
-from eviction.throttle import EvictionThrottle
+from eviction.send.evict import Outcome
 from informer.core.errors import ApiError
 from informer.core.timers import EARLY
 

@@ -9,12 +9,12 @@ from typing import Final
 
 from attrs import define, evolve, field
 
-from eviction.drains import cluster
-from eviction.drains.cluster import Node
-from eviction.drains.node_state import NodeState
+from eviction.decide.requeue import Requeue
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.objects import Node
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
-from eviction.drains.volumes import NodeVolumes
-from eviction.requeue import Requeue
+from eviction.drains.send import requests
+from eviction.drains.send.volumes import NodeVolumes
 from informer.core.errors import ApiError
 
 _log = logging.getLogger("eviction.drain")
@@ -39,12 +39,12 @@ class NodeReader:
         detached: None of them is worth waiting for.
     """
 
-    _client: cluster.Client
+    _client: requests.Client
     state: NodeState
     volumes: NodeVolumes | None = None
     existed: bool = False
     stale: bool = True
-    failures: cluster.Failures = field(factory=cluster.Failures)
+    failures: requests.Failures = field(factory=requests.Failures)
     emptied_at: float | None = None
     attached: tuple[str, ...] = ()
     volume_problem: str = ""
@@ -80,7 +80,7 @@ class NodeReader:
         try:
             return await self._read(may_cordon=may_cordon)
         except ApiError as error:
-            if cluster.is_missing(self.state.name, error) and not self.existed:
+            if requests.is_missing(self.state.name, error) and not self.existed:
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
             self.stale |= was_stale
@@ -103,9 +103,9 @@ class NodeReader:
             node, server_time = await self._cordon()
         server_ahead = server_time - _now()
         with state.listing():
-            state.on_list(node, await cluster.list_pods(self._client, state.name), _now(), server_ahead=server_ahead)
+            state.on_list(node, await requests.list_pods(self._client, state.name), _now(), server_ahead=server_ahead)
             progress = state.progress(_now())
-        self.failures = cluster.Failures()
+        self.failures = requests.Failures()
         self.stale |= not node.spec.unschedulable
         if self.volumes is not None:
             self.volumes.on_node(node)
@@ -117,9 +117,9 @@ class NodeReader:
 
     async def _read_node(self) -> tuple[Node, float]:
         try:
-            found = await cluster.read_node(self._client, self.state.name)
+            found = await requests.read_node(self._client, self.state.name)
         except ApiError as error:
-            if not (self.existed and cluster.is_missing(self.state.name, error)):
+            if not (self.existed and requests.is_missing(self.state.name, error)):
                 raise
             self.volumes, self.attached, self.volume_problem = None, (), ""  # they went with the machine
             return Node.deleted(self.state.name), -math.inf  # without the server's time, grace periods count from now
@@ -154,12 +154,12 @@ class NodeReader:
     async def _cordon(self) -> tuple[Node, float]:
         self._cordoned_at = [at for at in self._cordoned_at if at > _now() - 60]
         if len(self._cordoned_at) >= _CORDONS_PER_MINUTE:
-            raise ApiError("another program keeps uncordoning the node", reason=cluster.UNDONE)
+            raise ApiError("another program keeps uncordoning the node", reason=requests.UNDONE)
         if self.state.node is not None:
             _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
             self.state.node = None
         self.state.comebacks.forget(self.state.name)  # the pods that have come meanwhile came before this cordon
-        answer = await cluster.set_cordoned(self._client, self.state.name, cordoned=True)
+        answer = await requests.set_cordoned(self._client, self.state.name, cordoned=True)
         self._cordoned_at.append(_now())
         return answer
 

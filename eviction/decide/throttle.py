@@ -31,10 +31,10 @@ from typing import Final, Literal, Self, TypeAlias, cast
 from attrs import define, frozen
 from msgspec import Struct
 
-from eviction._backoff import BackoffPolicy, OverloadPause, needs_human
-from eviction._seconds import at_least
-from eviction.refusal import Refusal, RefusalKind
-from eviction.requeue import Requeue
+from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human
+from eviction.decide.refusal import Refusal, RefusalKind
+from eviction.decide.requeue import Requeue
+from eviction.decide.seconds import at_least
 
 __all__ = ["Denied", "EvictionThrottle", "Permit"]
 

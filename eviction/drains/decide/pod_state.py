@@ -9,12 +9,12 @@ from typing import Final
 
 from attrs import define, field
 
-from eviction._budget import MIN_GAP
-from eviction.drains.cluster import MAX_REFUSALS, Pod
+from eviction.decide.backoff import MAX_REFUSALS
+from eviction.decide.budget import MIN_GAP
+from eviction.decide.pods import PodRef
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal
+from eviction.drains.objects import Pod
 from eviction.drains.progress import TERMINATING
-from eviction.evict import BUDGET_KINDS, describe_refusal
-from eviction.pods import PodRef
-from eviction.refusal import UNANSWERED, Refusal, RefusalKind
 
 PATIENCE_SECONDS: Final = 5.0
 """A pod keeps its turn, and so does a node, for so long while its requests fail or get no answer."""

@@ -1,0 +1,1 @@
+"""The parts of a drain that talk to the server."""

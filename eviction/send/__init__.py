@@ -1,0 +1,1 @@
+"""The parts that send: one eviction, and one pass over a node."""
