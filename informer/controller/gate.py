@@ -41,10 +41,15 @@ _POLL_SECONDS = 5.0
 
 
 class Gated(Protocol):
-    """A controller: the informer of its objects, and an informer for each handler that it has added."""
+    """A controller or a singleton."""
 
-    informer: SharedInformer[Any]
-    listens_to: list[SharedInformer[Any]]
+    @property
+    def informer(self) -> SharedInformer[Any] | None:
+        """The informer of its objects; None for a singleton."""
+
+    @property
+    def listens_to(self) -> Sequence[SharedInformer[Any]]:
+        """An informer for each handler that it has added."""
 
 
 @define(eq=False)
@@ -160,15 +165,20 @@ class Gate:
         return sum(controller.listens_to.count(informer) for controller in self.controllers)
 
     def _can_begin(self, controller: Gated) -> bool:
-        needed = self.needed_by(controller)
-        for informer, scope in self._missing():
-            if _is_not_served(informer) or scope.cache.handlers.consumers > self._listeners(informer):
-                return False
-            # A cluster-scoped key can need any namespace, except one that is still being added.
-            any_namespace = not controller.informer.resource.namespaced and (scope.cache.awaited or scope.cache.synced)
-            if informer in needed and ("" in informer.scopes or any_namespace):
-                return False
-        return any(self.has_namespace(needed, namespace) for namespace in controller.informer.scopes or [""])
+        """True when a controller has keys whose runs can do without what is missing."""
+        if any(self._holds_up_everything(informer, scope) for informer, scope in self._missing()):
+            return False
+        needed, own = self.needed_by(controller), controller.informer
+        lacking = [(informer, scope) for informer, scope in self._missing() if informer in needed]
+        if any("" in informer.scopes for informer, _ in lacking):  # one scope for all namespaces
+            return False
+        if own is None or not own.resource.namespaced:  # its runs can need any namespace
+            return all(_is_being_added(scope) for _, scope in lacking)
+        return any(self.has_namespace(needed, namespace) for namespace in own.scopes or [""])
+
+    def _holds_up_everything(self, informer: SharedInformer[Any], scope: Scope[Any]) -> bool:
+        has_own_handler = scope.cache.handlers.consumers > self._listeners(informer)
+        return has_own_handler or _is_not_served(informer)
 
 
 @define(eq=False)
@@ -207,6 +217,11 @@ class HeldKeys:
                 absent -= arrived
                 self.missed_change = False
                 await add_all()
+
+
+def _is_being_added(scope: Scope[Any]) -> bool:
+    """True for a namespace that was added to a running informer, and has not synced yet."""
+    return not (scope.cache.awaited or scope.cache.synced)
 
 
 def _is_not_served(informer: SharedInformer[Any]) -> bool:
