@@ -12,6 +12,7 @@ from informer.controller.controller import Controller
 from informer.controller.failures import RetryError, TerminalError
 from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
 from informer.controller.manager import Manager
+from informer.controller.singleton import Singleton
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.conditions import Condition
 
@@ -26,6 +27,7 @@ __all__ = [
     "NotLeaderError",
     "Requeue",
     "RetryError",
+    "Singleton",
     "TerminalError",
     "WorkItem",
     "WorkQueue",

@@ -1,13 +1,10 @@
-"""Runs a reconcile function for each object of an informer that changed, and for what belongs to it.
-
-`triggers` fills the queue, this module empties it, and `reporting` says how each run went.
-"""
+"""Runs a reconcile function for each object of an informer that changed, and for what belongs to it."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable
 from copy import deepcopy
 from functools import partial
 from itertools import chain
@@ -16,19 +13,16 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
-from informer.controller.failures import TerminalError, is_gone, require_awaitable
-from informer.controller.gate import Gate, HeldKeys
+from informer.controller.failures import is_gone
 from informer.controller.names import name_set
-from informer.controller.reporting import Reporter
-from informer.controller.run import Run
-from informer.controller.triggers import BACKGROUND, Triggers, needs_model, require_all_objects, require_whole_objects
+from informer.controller.runner import Runner, Work, checked_result
+from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
 from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writes.history import History, RateLimit
 from informer.controller.writes.owner_references import set_deferred_owners
-from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, Own, RunWriter
+from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, RunWriter
 from informer.controller.writes.writer import Writer
-from informer.core._aio import TimeSlice
+from informer.core.changes import Removed
 from informer.core.errors import (
     ApiError,
     InformerError,
@@ -36,11 +30,11 @@ from informer.core.errors import (
     NotFoundError,
     NotSyncedError,
     QuarantinedError,
+    error_for_log,
 )
 from informer.core.functions import is_asynchronous
-from informer.core.objects import KubeObject
+from informer.core.objects import KubeObject, make_key
 from informer.core.quarantined import QuarantinedObject
-from informer.core.tasks import TaskGroup
 from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
 from informer.models.reader import ModelledObject, UnfitError
@@ -59,13 +53,15 @@ Reconcile: TypeAlias = Callable[[M, Context], Awaitable[Requeue | None]]
 Finalize: TypeAlias = Callable[[M | QuarantinedObject, Context], Awaitable[Requeue | None]]
 
 
-class Controller(Generic[M]):
+class Controller(Runner, Generic[M]):
     """Calls `reconcile` for each object that is new or has changed, and again after a failure. `Manager.controller` makes one.
 
     A run gets the object as the cache has it, or an instance of the informer's model that is the run's own. There is none for an
     object that is gone, withheld or being deleted. Two runs for one key never overlap, and a run begins only once the informers
     and handlers that it can need have seen all initial objects.
     """
+
+    informer: SharedInformer[M]
 
     def __init__(
         self,
@@ -79,35 +75,17 @@ class Controller(Generic[M]):
         changed: Callable[[M], object] | None,
         metrics: ControllerMetrics,
     ) -> None:
-        if workers < 1:
-            raise ValueError(f"workers is {workers}; a controller needs at least one")
-        if not timeout > 0:
-            raise ValueError(f"timeout is {timeout!r}; it must be a positive number of seconds")
+        super().__init__(informer, name=name, workers=workers, timeout=timeout, backoff=backoff, metrics=metrics)
         require_whole_objects(informer)
-        self.name = name
-        self.informer = informer
-        self.workers = workers
         self._reconcile = reconcile
-        self._timeout = timeout
-        self._backoff = backoff
-        self._metrics = metrics
         self._finalizer = ""
         self._formerly: frozenset[str] = frozenset()
         self._finalize: Finalize[M] | None = None
-        self._queue: WorkQueue[str] | None = None
-        self._closing = False
-        self._runs: dict[str, Run] = {}
-        self._histories: dict[str, History] = {}
-        self._rate_limit = RateLimit()
-        self._held = HeldKeys()
         self._unselected = Unselected(name, informer, self.add)
-        self._reporter = Reporter(name, informer.resource.sensitive, metrics)
-        self._triggers = Triggers(
-            name, informer, self.add, self._find, self._runs, self._held, self._unselected, lambda: self.started
-        )
-        self.listens_to = self._triggers.listens_to
+        self._on_deleted: Callable[[M], object] | None = None
+        self._deleted: dict[str, list[Any]] = {}  # of which `on_deleted` has not heard
         self._triggers.listen(
-            informer, lambda obj: [obj.key], changed, reads_withheld=True, on_removed=self._triggers.on_removed
+            informer, lambda obj: [obj.key], changed, reads_withheld=True, on_removed=self._on_removed
         )
 
     # ------------------------------------------------------------------ for the author
@@ -120,7 +98,7 @@ class Controller(Generic[M]):
         """
         for child in children:
             require_all_objects(child)
-            self._triggers.listen(child, partial(self._triggers.owners, child), None, reads_withheld=True)
+            self._triggers.listen(child, partial(self._owners, child), None, reads_withheld=True)
         return self
 
     def watches(
@@ -188,14 +166,15 @@ class Controller(Generic[M]):
             raise TypeError(
                 "on_deleted takes a plain function, to forget things; what takes time belongs in a finalizer"
             )
-        self._triggers.on_deleted = function
+        self._on_deleted = function
         return self
 
     def add(self, key: str, /, *, priority: int = 0) -> None:
         """Run for a key because of something outside of the cluster. Nothing happens while another process leads.
 
         Args:
-            key: `namespace/name`, or `name` when cluster-scoped.
+            key: `namespace/name`, or `name` when cluster-scoped. A key without an object gets no run; work that belongs to no
+                object needs `Manager.singleton`.
             priority: Higher ones go first; changes have 0.
 
         Raises:
@@ -204,59 +183,31 @@ class Controller(Generic[M]):
         if not isinstance(key, str) or not key or key.count("/") != self.informer.resource.namespaced:
             wanted = "namespace/name" if self.informer.resource.namespaced else "name"
             raise ValueError(f"{key!r} is no key of {self.informer.resource}; it is written {wanted!r}, as obj.key")
-        if self._queue is not None:
-            self._queue.add(key, priority=priority)
+        super().add(key, priority=priority)
 
     # ------------------------------------------------------------------ running
 
-    async def run(self, writer: Writer, gate: Gate | None = None) -> None:
-        """Work until `shut_down`, beginning with every object there is.
+    def _all_keys(self) -> Iterable[str]:
+        states = [scope.cache.state for scope in self.informer.scopes.values()]
+        return chain(*[[*state.items, *state.quarantined] for state in states])
 
-        To be called once `gate.wait` has returned.
-        """
-        gate = gate or Gate(writer.name, writer.informers, [self])
-        self._held.can_run = partial(gate.has_namespace, gate.needed_by(self))
-        queue = self._queue = WorkQueue(backoff=self._backoff)
-        self._metrics.observe(self)
-        try:
-            async with TaskGroup() as tasks:
-                tasks.create_task(self._add_all(queue), name=f"first keys of {self.name}")
-                helpers = [
-                    tasks.create_task(self._held.run(gate, self.add, partial(self._add_all, queue))),
-                    tasks.create_task(self._unselected.run()),
-                ]
-                free = asyncio.Semaphore(self.workers)
-                while True:
-                    await free.acquire()
-                    item = await queue.get()
-                    if item is None:
-                        break
-                    if work := self._begin(queue, item, writer, free):
-                        tasks.create_task(work, name=f"run for {item.key}")
-                    else:
-                        free.release()
-                for helper in helpers:
-                    helper.cancel()
-        finally:
-            self._queue = None
-            self._metrics.forget(self)
+    def _helpers(self) -> Iterable[Work]:
+        return [self._unselected.run()]
 
     def _begin(
         self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
-    ) -> Coroutine[Any, Any, None] | None:
-        """Return the work for a key, or give the key back if there is none now."""
+    ) -> Work | None:
         obj = self._find(item.key)
-        self._triggers.forget_deleted(item.key)
+        self._forget_deleted(item.key)
         if obj is None and item.key not in self._unselected.suspects:
+            _log.debug("controller %s: there is no object %s, so it gets no run", self.name, item.key)
             self._histories.pop(item.key, None)
             queue.done(item, None)
         elif self._held.hold(item.key):
             queue.done(item, None)
         elif obj is None:
             return self._work_on_unselected(queue, item, writer, free)
-        elif seconds := self._rest_seconds(obj):
-            queue.postpone(item, seconds)
-        else:
+        elif not self._postpone(queue, item, obj):
             return self._work(queue, item, obj, writer, free)
         return None
 
@@ -273,71 +224,17 @@ class Controller(Generic[M]):
             if obj is None or self._closing:
                 self._histories.pop(item.key, None)
                 queue.done(item, None)
-            elif seconds := self._rest_seconds(obj):
-                queue.postpone(item, seconds)
-            else:
+            elif not self._postpone(queue, item, obj):
                 await self._work(queue, item, obj, writer, free)
                 if item.key not in self._unselected.suspects:  # no event will say that it is gone
                     self._histories.pop(item.key, None)
                 return
         free.release()
 
-    def _rest_seconds(self, obj: KubeObject | QuarantinedObject) -> float:
-        """Return how long a key must still wait for its next run."""
-        history = self._histories.get(obj.key)
-        return max(self._rate_limit.wait_seconds(obj.key), history.rest_seconds(obj) if history else 0.0)
-
-    async def _add_all(self, queue: WorkQueue[str]) -> None:
-        states, time_slice = [scope.cache.state for scope in self.informer.scopes.values()], TimeSlice()
-        for key in chain(*[[*state.items, *state.quarantined] for state in states]):
-            queue.add(key, priority=BACKGROUND)
-            if time_slice.expired():
-                await time_slice.yield_to_loop()
-
-    def shut_down(self) -> None:
-        """Begin no more runs, and wait for no cache; `run` returns once those under way have ended."""
-        self._closing = True
-        if self._queue is not None:
-            self._queue.shut_down()
-        for run in self._runs.values():
-            run.skip_caches()
-
-    async def _work(
-        self,
-        queue: WorkQueue[str],
-        item: WorkItem[str],
-        obj: KubeObject | QuarantinedObject,
-        writer: Writer,
-        free: asyncio.Semaphore,
-    ) -> None:
-        """Everything between taking a key and giving it back. Only the run itself occupies a worker."""
-        self._metrics.queued(item.queued_seconds)
-        history = self._histories.pop(item.key, None)
-        if history is None or history.uid != obj.uid:
-            history = History(obj.uid)
-        writes = RunWriter(writer, self.name, item.key, history, Own(self.informer.resource, obj, self.informer.reader))
-        context = Context(writes, failures=item.failures)
-        run = self._runs[item.key] = Run(
-            self._call(obj, context, writes), writes, timeout=self._timeout, name=f"controller {self.name}"
-        )
-        if self._closing:
-            run.skip_caches()
-        try:
-            await run.end()
-            free.release()
-            seconds = run.seconds
-            await run.wait_for_caches(writer.informers(), self._triggers.handlers)
-        except asyncio.CancelledError:  # the lease is lost, or the process ends
-            if run.active or writes.under_way:
-                writer.leadership.keep_lease()  # a thread of it may go on, and a write that is cut off may still arrive
-            await run.cancel()
-            raise
-        finally:
-            del self._runs[item.key]
-        self._finish(queue, item, run, writes, seconds)
-
-    async def _call(self, obj: KubeObject | QuarantinedObject, context: Context, writes: RunWriter) -> Requeue | None:
+    async def _call(self, context: Context, writes: RunWriter) -> Requeue | None:
         """Call the author's function that an object needs."""
+        obj = writes.object
+        assert obj is not None
         self._rate_limit.start(obj.key)
         has_current = self._finalizer in obj.metadata.finalizers
         has_former = not self._formerly.isdisjoint(obj.metadata.finalizers)
@@ -345,7 +242,7 @@ class Controller(Generic[M]):
             if self._finalize is None or not (has_current or has_former):
                 return None
             await set_deferred_owners(writes, finalized=False)
-            result = await _result(self._finalize(self._argument(obj), context), self._finalize)
+            result = await checked_result(self._finalize(self._argument(obj), context), self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
                 try:
@@ -360,7 +257,7 @@ class Controller(Generic[M]):
         if self._finalize is not None and (has_former or not has_current):
             obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # the function begins only now
-        return await _result(self._reconcile(self._argument(obj), context), self._reconcile)
+        return await checked_result(self._reconcile(self._argument(obj), context), self._reconcile)
 
     def _argument(self, obj: KubeObject | QuarantinedObject) -> Any:
         """Return what the author's function gets. An instance is read anew, since the function may change it."""
@@ -374,23 +271,6 @@ class Controller(Generic[M]):
                 return deepcopy(obj.instance)
             raise
 
-    def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
-        """Give a key back to the queue, and say how its run went."""
-        outcome = run.outcome()
-        history = writes.history
-        if quarrel := history.end_run(writes.object, outcome, self._backoff):
-            self._reporter.slowed_down(item.key, quarrel)
-        if not history.is_empty:
-            self._histories[item.key] = history
-        deleted = run.deleted
-        # Also deleted by the run itself: `on_deleted` has not heard of it.
-        if deleted or run.is_outdated(failed=isinstance(outcome, Exception)):
-            queue.add(item.key)
-        delay = queue.done(item, None if isinstance(outcome, TerminalError) else outcome)
-        if writes.writes:
-            self._metrics.unseen(run.seconds - seconds)
-        self._reporter.finished(item, outcome, writes, seconds=seconds, delay=delay, deleted=deleted)
-
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:
         try:
             found: object = self.informer.stored.get(key)
@@ -402,47 +282,32 @@ class Controller(Generic[M]):
             return found
         raise needs_model(self.informer)
 
-    # ------------------------------------------------------------------ for the manager and the metrics
+    def _owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
+        """Return the owners among this controller's objects, whatever version or kind the references name."""
+        try:
+            namespace = obj.namespace if self.informer.resource.namespaced else ""
+            references = obj.metadata.owner_references
+        except AttributeError:
+            raise needs_model(children) from None
+        keys = []
+        for owner in references:
+            found = self._find(make_key(namespace, owner.name))
+            if found is not None and found.uid == owner.uid:
+                keys.append(found.key)
+        return keys
 
-    @property
-    def started(self) -> bool:
-        """`run` was called and has not returned."""
-        return self._queue is not None
+    def _on_removed(self, change: Removed[Any]) -> None:
+        if self.started:
+            self._unselected.on_removed(change)
+            if self._on_deleted:
+                self._deleted.setdefault(change.object.key, []).append(change.object)
 
-    @property
-    def queue_depth(self) -> int:
-        """Keys that wait for a worker."""
-        return 0 if self._queue is None else len(self._queue)
-
-    @property
-    def running(self) -> Sequence[str]:
-        """The keys whose runs are under way, the oldest first; safe from any thread."""
-        return [key for key, run in self._runs.copy().items() if run.active]
-
-    @property
-    def active(self) -> int:
-        """Runs under way."""
-        return len(self.running)
-
-    @property
-    def longest_run(self) -> float:
-        """Seconds since the oldest run under way has begun."""
-        return max((run.seconds for run in self._runs.copy().values() if run.active), default=0.0)
-
-    def is_calling(self, task: asyncio.Task[Any] | None) -> bool:
-        """True for the task of a run under way."""
-        return any(run.task is task for run in self._runs.values())
-
-    @property
-    def stuck(self) -> bool:
-        """Every worker has a run that does not end although it was cancelled."""
-        return sum(run.ignores_cancellation for run in self._runs.values()) >= self.workers
-
-
-async def _result(call: Awaitable[Requeue | None], function: Callable[..., object]) -> Requeue | None:
-    """Return what a function of the author returned, if it is of the right type."""
-    result: object = await require_awaitable(call, function)
-    if result is None or isinstance(result, Requeue):
-        return result
-    name = getattr(function, "__qualname__", type(function).__name__)
-    raise TypeError(f"{name} returned {type(result).__name__}; a Requeue or None is needed")
+    def _forget_deleted(self, key: str) -> None:
+        """Call `on_deleted` for the objects that had this key."""
+        for obj in self._deleted.pop(key, ()):
+            assert self._on_deleted is not None
+            try:
+                self._on_deleted(instance_of(obj))
+            except Exception as error:  # noqa: BLE001 - the author's function
+                shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
+                _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)

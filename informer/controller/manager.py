@@ -25,7 +25,9 @@ from informer.controller.gate import Gate
 from informer.controller.leader_task import LeaderTask
 from informer.controller.leaderelection.elector import LeaderElector, Leadership, NotLeaderError
 from informer.controller.names import function_name, require_field_manager, require_lease_name
+from informer.controller.runner import Runner
 from informer.controller.signals import on_signals
+from informer.controller.singleton import Pass, Singleton, SingletonRunner
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.controller.writes.writer import KindLookup, Writer
@@ -125,7 +127,7 @@ class Manager:
         self._options = evolve(options, registry=self._registry)
         self._handle_signals = handle_signals
         self._on_fatal = on_fatal
-        self._controllers: dict[str, Controller[Any]] = {}
+        self._controllers: dict[str, Runner] = {}
         self._tasks: list[LeaderTask] = []
         self._stack = AsyncExitStack()
         self._body: asyncio.Task[Any] | None = None
@@ -136,7 +138,7 @@ class Manager:
         self._ended = asyncio.Event()
         self._group: TaskGroup | None = None  # of controllers and tasks, while this process leads
         self._gate = Gate(name, self._informers, self._controllers.values())
-        self._working: dict[Controller[Any], asyncio.Task[None]] = {}
+        self._working: dict[Runner, asyncio.Task[None]] = {}
         self._writer: Writer | None = None  # while this process leads
         self._body_cancelled = False
 
@@ -320,9 +322,7 @@ class Manager:
         Raises:
             ValueError: There is a controller of that name, or the informer has a shard and the replicas elect one leader.
         """
-        name = name or informer.resource.plural
-        if name in self._controllers:
-            raise ValueError(f"manager {self.name} has a controller {name!r} already; give this one another name")
+        name = self._unused(name or informer.resource.plural)
         if informer.shard is not None and self._election is True:
             raise ValueError(
                 f"{informer.name} has only its shard of the objects, and of all replicas only the leader works: nobody would work on the"
@@ -340,6 +340,37 @@ class Manager:
         )
         self._begin(controller)
         return controller
+
+    def singleton(
+        self, function: Pass, /, *, name: str = "", timeout: float = 120.0, backoff: Backoff = _BACKOFF
+    ) -> Singleton:
+        """Call a function for the whole cluster: a controller with one key and no object.
+
+        It runs once this process leads and the caches are ready, after changes of what it `watches`, after `add()`, and when its
+        `Requeue` is due. Runs never overlap, and changes during one cause one more.
+
+        Args:
+            function: Gets a `Context` without an object, and returns when to run again, if at all.
+            name: For logs and metrics; the function's by default.
+            timeout: Seconds after which a run is cancelled and counts as failed.
+            backoff: The delays after failures.
+
+        Raises:
+            TypeError: The function does not take one argument.
+            ValueError: There is a controller or singleton of that name.
+        """
+        require_takes(function, 1, "a singleton's function")
+        name = self._unused(name or function_name(function))
+        metrics = ControllerMetrics(self._registry, name)
+        runner = SingletonRunner(function, name=name, timeout=timeout, backoff=backoff, metrics=metrics)
+        self._controllers[name] = runner
+        self._begin(runner)
+        return Singleton(runner)
+
+    def _unused(self, name: str) -> str:
+        if name in self._controllers:
+            raise ValueError(f"manager {self.name} has a controller {name!r} already; give this one another name")
+        return name
 
     def task(self, function: Callable[[], Awaitable[object]], /, *, name: str = "") -> None:
         """Run a function while this process leads, such as one that follows a message queue.
@@ -462,7 +493,7 @@ class Manager:
                 else:
                     task.cancel()
 
-    def _begin(self, controller: Controller[Any]) -> None:
+    def _begin(self, controller: Runner) -> None:
         if self._group is not None and self._writer is not None and not self._stopping.is_set():
             running = self._run_controller(controller, self._writer)
             self._working[controller] = self._group.create_task(running, name=f"controller {controller.name}")
@@ -471,7 +502,7 @@ class Manager:
         if self._group is not None and self._writer is not None and not self._stopping.is_set():
             self._group.create_task(task.run(self._writer.leadership, self._gate.wait), name=f"task {task.name}")
 
-    async def _run_controller(self, controller: Controller[Any], writer: Writer) -> None:
+    async def _run_controller(self, controller: Runner, writer: Writer) -> None:
         await self._gate.wait(controller)
         await controller.run(writer, self._gate)
 

@@ -13,15 +13,12 @@ from attrs import define, field
 from informer.cache.handlers import Registration
 from informer.controller.gate import HeldKeys
 from informer.controller.run import Run, is_terminating
-from informer.controller.unselected import Unselected
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     ErrorLog,
     NotSyncedError,
-    error_for_log,
 )
-from informer.core.objects import KubeObject, make_key
-from informer.core.quarantined import QuarantinedObject
+from informer.core.objects import KubeObject
 from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
 
@@ -40,27 +37,19 @@ class Triggers:
 
     Attributes:
         name: The controller's name.
-        informer: The controller's own objects.
         add: Puts a key into the queue.
-        find: Returns the cached object of a key.
         runs: The runs under way. A run collects the changes of its key, and decides at its end if another one is due.
         is_started: Tells if the controller is running.
-        on_deleted: The author's function of that name.
         listens_to: An informer for each handler.
     """
 
     name: str
-    informer: SharedInformer[Any]
     add: Callable[..., None]
-    find: Callable[[str], KubeObject | QuarantinedObject | None]
     runs: Mapping[str, Run]
     held: HeldKeys
-    unselected: Unselected
     is_started: Callable[[], bool]
-    on_deleted: Callable[[Any], object] | None = field(default=None, init=False)
     listens_to: list[SharedInformer[Any]] = field(factory=list, init=False)
     handlers: list[Registration] = field(factory=list, init=False)
-    _deleted: dict[str, list[KubeObject]] = field(factory=dict, init=False)  # of which `on_deleted` has not heard
 
     def listen(
         self,
@@ -110,27 +99,6 @@ class Triggers:
         self.listens_to.append(informer)
         self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
 
-    def on_removed(self, change: Removed[Any]) -> None:
-        """Note that one of the controller's own objects has left the cache."""
-        if self.is_started():
-            self.unselected.on_removed(change)
-            if self.on_deleted:
-                self._deleted.setdefault(change.object.key, []).append(change.object)
-
-    def owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
-        """Return the owners among this controller's objects, whatever version or kind the references name."""
-        try:
-            namespace = obj.namespace if self.informer.resource.namespaced else ""
-            references = obj.metadata.owner_references
-        except AttributeError:
-            raise needs_model(children) from None
-        keys = []
-        for owner in references:
-            found = self.find(make_key(namespace, owner.name))
-            if found is not None and found.uid == owner.uid:
-                keys.append(found.key)
-        return keys
-
     def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
         """Something that matters for a key has changed."""
         run = self.runs.get(key)
@@ -141,16 +109,6 @@ class Triggers:
         else:
             version = "" if isinstance(change, Removed) else getattr(obj, "resource_version", "")
             run.changes.add((getattr(obj, "uid", ""), version))
-
-    def forget_deleted(self, key: str) -> None:
-        """Call `on_deleted` for the objects that had this key."""
-        for obj in self._deleted.pop(key, ()):
-            assert self.on_deleted is not None
-            try:
-                self.on_deleted(instance_of(obj))
-            except Exception as error:  # noqa: BLE001 - the author's function
-                shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
-                _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
 
 
 def require_all_objects(informer: SharedInformer[Any]) -> None:

@@ -3,35 +3,46 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 import hypothesis
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from kubernetes_asyncio.client import CoreV1Api
 
 from informer import KubeObject, Lister
-from informer.controller import Backoff, Condition, Context, Manager
+from informer.controller import Backoff, Condition, Context, Manager, NotLeaderError, Singleton
 from informer.controller.run import SEEN_SECONDS
 from informer.testing import FakeApiServer, StatusError, faults, match, run
 from informer.testing.deployment import LEASES, FakeDeployment
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, website
+from tests.controller.operating import CONFIG_MAPS, SECRETS, WEBSITES, website
 
 EXAMPLES = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "0"))
 NAMES = ("a", "b", "c")
 RENEW_DEADLINE = 10.0
+HEARTBEAT = 20.0
 RECOVERY = 120.0
 """Seconds after the last trouble in which all is as wanted: a lease runs out, a backoff ends, a relist finds what was lost."""
 
 
 class World:
-    """An operator that keeps some ConfigMaps for each website, and a record of what it does."""
+    """An operator that keeps some ConfigMaps for each website, and a record of what it does.
+
+    Its singleton keeps a summary of all websites and of a value outside of the cluster. Its task writes a heartbeat.
+    """
 
     def __init__(self, server: FakeApiServer) -> None:
         self.server = server
         self.deployment = FakeDeployment(server)
-        self.running: set[str] = set()
+        self.running: dict[str, Manager] = {}
+        self.singletons: dict[Manager, Singleton] = {}
+        self.outside = 0
+        self.pass_seconds = 0
+        self.beaten_at = 0.0
         self.runs: list[str] = []
         self.violations: list[str] = []  # an assertion inside a run would only be its failure
         self.written: dict[str, tuple[str, float]] = {}  # the version that the last apply of each ConfigMap has left
@@ -41,11 +52,8 @@ class World:
             config_maps = manager.factory.informer(CONFIG_MAPS)
 
             async def reconcile(site: KubeObject, context: Context) -> None:
-                if context.key in self.running:
-                    self.violations.append(f"two runs for {context.key}")
-                self.running.add(context.key)
                 self.runs.append(context.key)
-                try:
+                with self.alone(context.key, manager):
                     self.check_cache(config_maps.lister, site)
                     with suppress(asyncio.CancelledError):  # it goes on to write, whatever the cancellation was for
                         await asyncio.sleep(site["spec"].get("seconds", 0))
@@ -58,12 +66,52 @@ class World:
                         if child.name not in wanted and child.metadata.owner_references[0].uid == site.uid:
                             await context.delete(CONFIG_MAPS, child.name)
                     await context.patch_status({"count": len(wanted)}, Condition("Ready", True, "Published"))
-                finally:
-                    self.running.discard(context.key)
+
+            async def summarize(context: Context) -> None:
+                with self.alone("singleton", manager):
+                    summary = self.summary([site.to_dict() for site in websites.lister.list()])
+                    with suppress(asyncio.CancelledError):
+                        await asyncio.sleep(self.pass_seconds)
+                    await context.patch_object(
+                        SECRETS, "summary", {"metadata": {"annotations": summary}}, namespace="ops"
+                    )
+
+            async def beat() -> None:
+                with self.alone("task", manager):
+                    try:
+                        while manager.leads:
+                            await CoreV1Api(manager.api).patch_namespaced_secret("heartbeat", "ops", {"type": "Opaque"})
+                            self.beaten_at = asyncio.get_running_loop().time()
+                            await asyncio.sleep(HEARTBEAT)
+                    finally:
+                        await asyncio.sleep(2.2)  # a standby would have taken a released lease by then
 
             websites = manager.factory.informer(WEBSITES)
             manager.controller(websites, reconcile, timeout=15.0, backoff=Backoff(maximum=20.0)).owns(config_maps)
-            await manager.run()
+            singleton = self.singletons[manager] = manager.singleton(
+                summarize, timeout=15.0, backoff=Backoff(maximum=20.0)
+            )
+            singleton.watches(websites, changed=lambda site: site["spec"]["domain"])
+            manager.task(beat)
+            try:
+                await manager.run()
+            finally:
+                self.violations += [f"{what} outlives run()" for what, one in self.running.items() if one is manager]
+        raise NotLeaderError("the pod was replaced")  # so that the deployment starts it again
+
+    @contextmanager
+    def alone(self, what: str, manager: Manager) -> Iterator[None]:
+        if what in self.running:
+            self.violations.append(f"two at once: {what}")
+        self.running[what] = manager
+        try:
+            yield
+        finally:
+            self.running.pop(what, None)
+
+    def summary(self, sites: list[dict]) -> dict[str, str]:
+        domains = sorted(f"{site['metadata']['name']}={site['spec']['domain']}" for site in sites)
+        return {"domains": " ".join(domains), "outside": str(self.outside)}
 
     def check_cache(self, cached: Lister[KubeObject], site: KubeObject) -> None:
         """A run sees what the one before it has written, unless the cache did not for so long that it went on without."""
@@ -109,6 +157,15 @@ class World:
             pass  # there is none, or there is one already
         writes = match(when=lambda request: request.method in {"PATCH", "DELETE"})
         match kind:
+            case "outside":
+                self.outside += 1
+                for singleton in self.singletons.values():
+                    singleton.add()
+            case "slow passes":
+                self.pass_seconds = number * 4
+            case "stop":
+                for manager in [one for one in self.deployment.managers if one.leads]:
+                    await manager.stop()
             case "outage":
                 await self.deployment.outage(number * 10)
             case "lost lease":
@@ -139,12 +196,16 @@ class World:
             for number in range(site["spec"]["count"])
         }
         assert {child["metadata"]["name"]: child["data"] for child in self.server.objects(CONFIG_MAPS)} == wanted
+        summary = self.server.get(SECRETS, "summary", namespace="ops")["metadata"]["annotations"]
+        assert summary == self.summary(self.server.objects(WEBSITES))
+        assert asyncio.get_running_loop().time() < self.beaten_at + HEARTBEAT + 1
         assert self.violations == []
         holder, renewed_at = "", 0.0
         for request in self.server.requests:
             agent = request.headers.get("user-agent", "")
             if request.asks_for(LEASES) and request.method != "GET" and request.status in {200, 201}:
-                holder, renewed_at = agent, request.time
+                holder = agent if json.loads(request.body)["spec"].get("holderIdentity") else ""
+                renewed_at = request.time
             elif request.method != "GET" and not request.asks_for(LEASES):
                 assert agent == holder, f"{agent} wrote {request} while {holder} had the lease"
                 assert request.time < renewed_at + RENEW_DEADLINE, f"{agent} wrote {request} after its lease was lost"
@@ -152,7 +213,7 @@ class World:
 
 KINDS = (
     "change", "delete", "create", "replace", "meddle", "delete child", "outage", "lost lease", "conflicts", "errors",
-    "lost answers", "slow answers", "relist", "slow runs", "no renewals", "slow watches",
+    "lost answers", "slow answers", "relist", "slow runs", "no renewals", "slow watches", "outside", "slow passes", "stop",
 )  # fmt: skip
 TROUBLES = st.tuples(
     st.sampled_from(KINDS), st.sampled_from(NAMES), st.integers(0, 4), st.sampled_from([0.0, 0.1, 1, 7])
@@ -165,13 +226,17 @@ TROUBLES = st.tuples(
     [("change", "a", 0, 0.0), ("relist", "a", 0, 1), ("relist", "a", 0, 0.0)]
 )  # caches are behind for more than 10 s
 @example([("slow runs", "a", 3, 0.1), ("no renewals", "a", 4, 7)])  # a run that swallows its cancellation, and writes
+@example([("slow passes", "a", 1, 0.0), ("outside", "a", 0, 1), ("change", "a", 1, 7), ("stop", "a", 0, 0.0)])
+@example([("slow passes", "a", 1, 1), ("outside", "a", 0, 1), ("change", "a", 1, 0.0)])  # a change during the last pass
 @given(st.lists(TROUBLES, min_size=3, max_size=12))
 def test_any_trouble(troubles: list[tuple[str, str, int, float]]) -> None:
-    """When anything happens in any order, each website should have its ConfigMaps in the end, no two runs for it ever overlap, only
-    the leader write, and a new website still cost no more than two runs."""
+    """When anything happens in any order, each website should have its ConfigMaps in the end, the summary be right, no two runs, passes or
+    tasks ever overlap, only the leader write, and a new website still cost no more than two runs."""
 
     async def play() -> None:
-        async with FakeApiServer() as server:
+        async with FakeApiServer([SECRETS]) as server:
+            for name in ("summary", "heartbeat"):
+                server.create(SECRETS, {"metadata": {"name": name, "namespace": "ops"}})
             world = World(server)
             await world.deployment.start(world.operate, [WEBSITES, CONFIG_MAPS], replicas=2)
             garbage = asyncio.create_task(world.collect_garbage())
@@ -181,6 +246,7 @@ def test_any_trouble(troubles: list[tuple[str, str, int, float]]) -> None:
                 await world.trouble(kind, name, number)
                 await asyncio.sleep(pause)
             server.faults.clear()
+            world.pass_seconds = 0
             server.end_watches()
             for site in server.objects(WEBSITES):
                 server.patch(WEBSITES, site["metadata"]["name"], {"spec": {"seconds": 0}}, namespace="shop")
@@ -193,5 +259,7 @@ def test_any_trouble(troubles: list[tuple[str, str, int, float]]) -> None:
             world.check()
             garbage.cancel()
             await world.deployment.stop()
+            assert (world.running, world.violations) == ({}, [])
+            assert not server.get(LEASES, "operator")["spec"].get("holderIdentity")
 
     run(play())

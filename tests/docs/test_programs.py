@@ -20,11 +20,12 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError, EvictionThrottle, PassResults
-from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError
+from eviction import DrainError
+from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError, checks
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
+from tests.controller.managing import Calls, managing
 from tests.docs.pages import DOCS, PAGES, README, ROOT, blocks, defined, program
 from tests.support import PODS
 
@@ -38,7 +39,8 @@ ELSEWHERE = {
     "README: main": "tests/test_readme.py",
     "README: print_drain_timeout": "tests/test_readme.py",
     "tutorial: *": "tests/docs/test_tutorial.py",
-    "controller: deploy": "tests/real/test_moving_in_real.py",
+    "writes: deploy": "tests/real/test_moving_in_real.py",
+    "eviction: run": "tests/examples/test_examples.py",
     "howto/certificates: renew": "tests/security/renewing.py",
     "howto/from-kopf: seen": "tests/docs/test_kopf.py",
     "testing: test_trouble": "tests/testing/test_pytest_plugin.py",
@@ -176,6 +178,53 @@ async def _(names: dict[str, Any]) -> None:
         await running
 
 
+@scenario("controller: follow_themes")
+async def _(names: dict[str, Any]) -> None:
+    runs = Calls()
+    async with websites() as (server, _api), managing(server.api_client()) as manager:
+        server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}, "spec": {"theme": "dark"}})
+        controller = manager.controller(manager.factory.informer(WEBSITES), runs)
+        names["follow_themes"](controller, manager.factory.informer(CONFIG_MAPS))
+        await asyncio.sleep(1)
+        server.create(CONFIG_MAPS, {"metadata": {"name": "dark", "namespace": "shop"}})
+        await asyncio.sleep(1)
+    assert sorted(runs) == ["shop/a", "shop/b", "shop/b"]
+
+
+@scenario("controller: release_domain")
+async def _(names: dict[str, Any]) -> None:
+    names["domains"].add("a.test")
+    async with websites() as (server, _api), managing(server.api_client()) as manager:
+        informer = manager.factory.informer(WEBSITES, checks=[checks.duration("spec.refresh")])
+        manager.controller(informer, Calls()).finalizer("example.test/domain", names["release_domain"])
+        await asyncio.sleep(1)
+        server.patch(WEBSITES, "a", {"spec": {"refresh": "1"}}, namespace="shop")
+        server.delete(WEBSITES, "a", namespace="shop")
+        await server.wait_until(lambda: server.objects(WEBSITES) == [])
+    assert names["domains"] == set()
+
+
+@scenario("controller: list_domains")
+async def _(names: dict[str, Any]) -> None:
+    async with websites() as (server, _api), managing(server.api_client()) as manager:
+        names["list_domains"](manager, manager.factory.informer(WEBSITES))
+        await asyncio.sleep(1)
+        server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}, "spec": {"domain": "b.test"}})
+        await asyncio.sleep(1)
+        assert server.get(CONFIG_MAPS, "domains", namespace="ops")["data"] == {"all": "a.test b.test"}
+
+
+@scenario("controller: follow_deploys")
+async def _(names: dict[str, Any]) -> None:
+    runs, deployed = Calls(), asyncio.Queue[str]()
+    async with websites() as (server, _api), managing(server.api_client()) as manager:
+        names["follow_deploys"](manager, manager.controller(manager.factory.informer(WEBSITES), runs), deployed)
+        await asyncio.sleep(1)
+        deployed.put_nowait("shop/a")
+        await asyncio.sleep(1)
+    assert runs == ["shop/a"] * 2
+
+
 @scenario("howto/deploy: main")
 async def _(names: dict[str, Any]) -> None:
     import aiohttp
@@ -288,26 +337,6 @@ async def _(names: dict[str, Any]) -> None:
         await asyncio.sleep(11)
         assert len(pods.lister) == 0
         following.cancel()
-
-
-@scenario("eviction: one_pass")
-async def _(names: dict[str, Any]) -> None:
-    tried = []
-
-    class RefusedError(Exception):
-        status, body = 429, '{"details": {"causes": [{"reason": "DisruptionBudget"}]}}'
-
-    def evict_pod(pod: str) -> None:
-        tried.append(pod)
-        if pod == "db":
-            raise RefusedError
-
-    clock = asyncio.get_running_loop().time
-    names["throttle"], names["PassResults"] = EvictionThrottle(clock=clock), partial(PassResults, clock=clock)
-    for delay in (30, 20):
-        assert names["one_pass"]({"node-1": ["db", "cache"], "node-2": ["web"]}, evict_pod).delay == delay
-        await asyncio.sleep(10)
-    assert tried == ["db", "cache", "web", "web"]
 
 
 @scenario("howto/from-a-reflector: PodReflector")

@@ -9,18 +9,21 @@ import logging
 import sys
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
 from attrs import define, field
 from prometheus_client import CollectorRegistry
 
+from eviction import Deadline, PassResults
 from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
-from informer.testing import FakeApiServer, faults, match
+from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, NODES, PODS
+from tests.docs.pages import blocks
 from tests.eviction.drains.simulation import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
@@ -240,3 +243,55 @@ async def test_a_drain_that_its_deadline_ends() -> None:
             assert await condition_after("2020-01-01T00:00:00Z") == f"TimedOut: n0: time is up; {blocked}"
             assert (value("drains_timed_out_total"), value("eviction_blocked_keys")) == (1, 0)
             assert await condition_after(None) == "NotRequested: "
+
+
+# ---------------------------------------------------------------------- maintenance.py
+
+
+async def test_one_pass_over_the_cluster() -> None:
+    """When nodes are free, blocked, in a hurry and of an unreadable object, each should get its own pace from one cadence."""
+    program = example("maintenance")
+
+    clock = asyncio.get_running_loop().time
+    program.datetime = SimpleNamespace(now=lambda _zone: now(), fromisoformat=datetime.fromisoformat)
+    program.Deadline = SimpleNamespace(since=lambda *limit: Deadline.since(*limit, now=now(), clock=clock))
+    program.PassResults = partial(PassResults, clock=clock)
+
+    def writes(node: str) -> list[float]:
+        return [round(one.time - start, 1) for one in server.requests if one.method == "PATCH" and one.name == node]
+
+    async with Simulation() as server, server.api_client() as api:
+        server.add_resource(program.MAINTENANCES)
+        timeouts = {"free": "1h", "blocked": "1h", "hurried": "11s", "unreadable": "1"}
+        for node, (name, timeout) in zip(server.nodes(4), timeouts.items(), strict=True):
+            server.patch(NODES, node, {"metadata": {"labels": {"pool": name}}})
+            server.budget(name, int(name == "free"))
+            server.pod(node, name)
+            spec = {"nodeSelector": {"pool": name}, "drainTimeout": timeout}
+            server.create(program.MAINTENANCES, {"metadata": {"name": name}, "spec": spec})
+        registry, start = CollectorRegistry(), clock()
+        options = InformerOptions(registry=registry)
+        manager = Manager("test", leader_election=False, api=api, port=None, handle_signals=False, options=options)
+        async with running(program.run(manager)):
+            await asyncio.sleep(100)
+            passes = registry.get_sample_value(
+                "informer_reconcile_total", {"controller": "one_pass", "result": "requeue"}
+            )
+            assert passes == pytest.approx(51, abs=2)
+            assert [at for at, pod in server.asked if pod.startswith("blocked")] == pytest.approx(
+                [0, 30, 60, 90], abs=1
+            )
+            assert [writes(f"n{number}") for number in range(4)] == [[0, 2], [0], [0, 11], []]
+
+            server.delete(program.MAINTENANCES, "blocked")
+            await asyncio.sleep(10)
+            assert server.cordoned("n1")
+            server.delete(program.MAINTENANCES, "unreadable")
+            await asyncio.sleep(1)
+            assert [server.cordoned(f"n{number}") for number in range(4)] == [True, False, True, False]
+
+
+def test_the_page_shows_the_example() -> None:
+    """When the page on drains shows the program of one pass, it should be the one that is tested."""
+    text = (EXAMPLES / "maintenance.py").read_text()
+    assert text[text.index("import asyncio") :] in blocks("eviction")

@@ -1,0 +1,80 @@
+"""A controller with one key and no object, for work on the whole cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Self, TypeAlias, TypeVar
+
+from attrs import evolve
+
+from eviction.requeue import Requeue
+from informer.controller._metrics import ControllerMetrics
+from informer.controller.context import Context
+from informer.controller.runner import Runner, Work, checked_result
+from informer.controller.triggers import require_all_objects
+from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
+from informer.controller.writes.writer import Writer
+from informer.informers.shared_informer import SharedInformer
+
+T = TypeVar("T")
+
+Pass: TypeAlias = Callable[[Context], Awaitable[Requeue | None]]
+
+
+class Singleton:
+    """Says what causes the runs of a function that has no object. `Manager.singleton` makes one."""
+
+    def __init__(self, runner: SingletonRunner) -> None:
+        self._runner = runner
+
+    @property
+    def name(self) -> str:
+        """Its name in logs and metrics, and the `key` of its `Context`."""
+        return self._runner.name
+
+    def watches(self, informer: SharedInformer[T], /, *, changed: Callable[[T], object] | None = None) -> Self:
+        """Run when an object of an informer is created, changed or deleted, or becomes unreadable.
+
+        Args:
+            informer: The objects.
+            changed: Only updates that change the value of this function count.
+
+        Raises:
+            ValueError: The informer has a shard.
+        """
+        require_all_objects(informer)
+        self._runner.listen(informer, changed)
+        return self
+
+    def add(self) -> None:
+        """Run because of something outside of the cluster. Nothing happens while another process leads."""
+        self._runner.add(self.name)
+
+
+class SingletonRunner(Runner):
+    """The loop behind a `Singleton`. Its one key is its name."""
+
+    def __init__(
+        self, function: Pass, *, name: str, timeout: float, backoff: Backoff, metrics: ControllerMetrics
+    ) -> None:
+        super().__init__(None, name=name, workers=1, timeout=timeout, backoff=backoff, metrics=metrics)
+        self._function = function
+
+    def listen(self, informer: SharedInformer[T], changed: Callable[[T], object] | None) -> None:
+        """Run for the changes of an informer."""
+        if informer.resource.sensitive:
+            self._reporter = evolve(self._reporter, sensitive=True)
+        self._triggers.listen(informer, lambda _obj: [self.name], changed, reads_withheld=True)
+
+    def _all_keys(self) -> Iterable[str]:
+        return [self.name]
+
+    def _begin(
+        self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
+    ) -> Work | None:
+        return None if self._postpone(queue, item, None) else self._work(queue, item, None, writer, free)
+
+    async def _call(self, context: Context, _writes: object) -> Requeue | None:
+        self._rate_limit.start(self.name)
+        return await checked_result(self._function(context), self._function)
