@@ -86,7 +86,7 @@ async def drain(
     throttle: EvictionThrottle | None = None,
     metrics: EvictionMetrics | None = None,
 ) -> DrainResult:
-    """Cordon nodes, evict their pods, and return once those are gone and their volumes detached.
+    """Cordon nodes, evict their pods, and wait until those are gone and their volumes detached.
 
     Pods of DaemonSets and static pods stay. What else a drained node may still have is in its report; `strict` forbids it.
 

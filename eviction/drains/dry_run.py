@@ -93,7 +93,7 @@ class DryRun:
     async def _waits_in_vain(self, pod: PodState) -> bool:
         """Return whether a budget refuses the pod that is not known to open by itself, and note why it does not."""
         refusal, namespace = pod.attempts.refusal, pod.ref.namespace
-        if refusal is None or not pod.attempts.held_by_budget:
+        if refusal is None or not pod.attempts.held_by_budget or needs_human(refusal):
             return False
         async with self._lock:
             if namespace not in self._budgets:

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 import eviction
-from eviction import EvictionThrottle, _backoff, _status
+from eviction import EvictionThrottle
+from eviction.decide import backoff, status
 from informer import (
     ApiListerWatcher,
     InformerOptions,
@@ -52,8 +53,8 @@ def silence() -> float:
 def for_humans() -> tuple[str, float]:
     """The kinds of refusals that only a human can end, and the pause after one."""
     wait_after = EvictionThrottle()._policy.wait_after
-    (wait,) = {wait_after(eviction.Refusal(kind, ""), 1)[0] for kind in _backoff.NEEDS_HUMAN}
-    return ", ".join(sorted(f"`{kind}`" for kind in _backoff.NEEDS_HUMAN)), wait
+    (wait,) = {wait_after(eviction.Refusal(kind, ""), 1)[0] for kind in backoff.NEEDS_HUMAN}
+    return ", ".join(sorted(f"`{kind}`" for kind in backoff.NEEDS_HUMAN)), wait
 
 
 def overload() -> tuple[float, float]:
@@ -126,7 +127,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "growth of that interval": f"{default(EvictionThrottle, 'factor'):g} (none), "
         f"at most {default(EvictionThrottle, 'max_interval'):g} s",
         f"after a refusal that only a human can end ({for_humans()[0]})": f"{for_humans()[1]:g} s",
-        "Retry-After of the server": f"at most {_status.MAX_RETRY_AFTER:g} s",
+        "Retry-After of the server": f"at most {status.MAX_RETRY_AFTER:g} s",
         "overload without a Retry-After": "{:g} s doubling to {:g} s".format(*overload()),
         "one eviction request": f"{default(eviction.evict, 'timeout'):g} s",
         "eviction requests at a time, per node": f"{default(eviction.evict_node, 'concurrency')}",

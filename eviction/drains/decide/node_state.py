@@ -185,7 +185,8 @@ class NodeState:
 
     def _add(self, pod: Pod, now: float) -> PodState:
         known = self._pods[pod.metadata.uid] = PodState(pod, pod.ref(), pod.app, since=now, retry_at=now)
-        self.replicas.add(known)
+        if self.rules.keep_one_ready:
+            self.replicas.add(known)
         self.going_claims.update(pod.claims)
         if self._returns[pod.app] and self.comebacks.arrived_at(known) == now:
             # It may be a replacement, which a watch can show before it shows the eviction's effect.

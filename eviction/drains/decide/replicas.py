@@ -32,6 +32,7 @@ class Replicas:
     """The pods on all nodes of a `Drainer`, by app, and those that have left lately."""
 
     _apps: dict[tuple[str, str, str], dict[str, PodState]] = field(factory=dict)
+    _swept_at: float = -math.inf
     _busy_until: float = -math.inf  # the controllers, with the replacements of all evictions so far
 
     def add(self, pod: PodState) -> None:
@@ -47,9 +48,12 @@ class Replicas:
         for pod in pods:
             if not _is_going(pod):
                 self._apps.get(pod.app, {}).pop(pod.ref.uid, None)
-        for app, known in list(self._apps.items()):
-            if all(_is_going(pod) and _gone_by(pod, now) < now - _REMEMBER_SECONDS for pod in known.values()):
-                del self._apps[app]
+        if self._swept_at + _REMEMBER_SECONDS < now:
+            everyone = [pod for known in self._apps.values() for pod in known.values()]
+            self._apps, self._swept_at = {}, now
+            for pod in everyone:
+                if not _is_going(pod) or now < _gone_by(pod, now) + _REMEMBER_SECONDS:
+                    self.add(pod)
 
     @property
     def spared(self) -> int:
@@ -60,7 +64,7 @@ class Replicas:
         """Return whether it is the last ready pod of its app on these nodes, and replicas have left another one."""
         if not (pod.ref.ready and pod.pod.is_alive):
             return False
-        others = [one for one in self._apps.get(pod.app, {}).values() if one is not pod]
+        others = (one for one in self._apps.get(pod.app, {}).values() if one is not pod)
         return not any(one.ref.ready and not _is_going(one) for one in others) and bool(self._left_elsewhere(pod))
 
     def selector(self, pod: PodState) -> str:

@@ -24,6 +24,8 @@ from eviction.send.evict import Outcome
 from informer.core.errors import ApiError
 from informer.core.timers import EARLY
 
+_RETRIES_PER_SECOND: Final = 50
+"""Of all nodes together, if the throttle alone would be slower. kubectl sends as many for one full node."""
 _LOOKS_PER_SECOND: Final = 20
 """For the replacements of all spared pods together."""
 _REQUESTS_PER_NODE: Final = 5
@@ -107,7 +109,7 @@ class Evictor:
                 if (paused := self._throttle.peek(_ANY_KEY)) is not None:
                     pod.retry_at = self._now() + paused.retry_in
                     pod.attempts.refusal = pod.attempts.refusal or paused.refusal
-                elif state.rules.keep_one_ready and pod.state is State.QUEUED and state.replicas.is_last(pod):
+                elif pod.state is State.QUEUED and state.replicas.is_last(pod):
                     self._spare(state, pod, await self._find_replicas(state, pod))
                 if paused is None and pod.state is State.QUEUED:
                     await self._ask(state, place, pod)
@@ -177,7 +179,8 @@ class Evictor:
             return wait if pod.needs_human else 1.0
         if refusal.kind in UNANSWERED:
             return wait
-        return min(wait, max(self._retry_seconds, requested_wait(refusal) or 0))
+        spread = sum(map(len, self._keys.values())) / _RETRIES_PER_SECOND
+        return min(wait, max(self._retry_seconds, spread, requested_wait(refusal) or 0))
 
     def _end_probe(self, queue: BudgetQueue, place: Place | None, *, accepted: bool) -> None:
         if accepted:

@@ -162,6 +162,11 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
             others = {one for one in may_go if homes.get(one) == homes[name] != "n2" and kinds[one] != "critical"}
             leaving = {one for since, _, one in server.evicted if since < at < server.removed.get(one, math.inf)}
             assert not others & leaving, "a critical pod went while its client was leaving"
+    if result.done and not scene.outages and server.elapsed > scene.late_pod_at + 0.01:
+        for node, report in result.nodes.items():
+            named = {key.partition("/")[2] for key in (*report.left, *report.unconfirmed)}
+            selected = {name for name in server.on(node) if name in must_go or (name not in kinds and name[0] != "x")}
+            assert selected <= named | disowned, "a pod that the result does not name"
     assert len(server.requests) < 600, "a busy loop"
     if scene.timeout == 600:
         assert {name for name, node in result.nodes.items() if not node.done} == hopeless, str(result)

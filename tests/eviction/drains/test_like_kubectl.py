@@ -251,6 +251,21 @@ async def test_two_budgets_for_a_moment(server: Simulation, api: Any, seconds: f
     assert server.evicted[0][0] == seconds + 0.5
 
 
+async def test_a_closed_budget_after_two(server: Simulation, api: Any) -> None:
+    """When a `Drainer` may not read budgets, and one of a pod's two stays closed, it should ask again after 30 s."""
+    server.pod(*server.nodes(1))
+    for name in ("old", "new"):
+        server.create(BUDGETS, budget(name, {"app": "web"}, allowed=0))
+    server.forbid(BUDGETS)
+    server.later(0.5, server.delete, BUDGETS, "old")
+    async with InformerFactory(api) as factory:
+        drainer = Drainer(factory, wake=lambda _: None)
+        for _ in range(40):
+            assert not (await drainer.step("n0")).failed
+            await asyncio.sleep(1)
+    assert [at for at, _ in server.asked] == [0, 1, 31]
+
+
 async def test_a_budget_that_vanishes_in_the_server(server: Simulation, api: Any) -> None:
     """When the 404 is about the budget, the pod should be asked again, and not be taken for gone."""
     server.pod(*server.nodes(1))
