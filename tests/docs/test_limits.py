@@ -10,7 +10,8 @@ import pytest
 
 import eviction
 from eviction import EvictionThrottle
-from eviction.decide import backoff, status
+from eviction.decide.backoff import NEEDS_HUMAN, OverloadPause
+from eviction.decide.status import MAX_RETRY_AFTER
 from informer import (
     ApiListerWatcher,
     InformerOptions,
@@ -53,13 +54,13 @@ def silence() -> float:
 def for_humans() -> tuple[str, float]:
     """The kinds of refusals that only a human can end, and the pause after one."""
     wait_after = EvictionThrottle()._policy.wait_after
-    (wait,) = {wait_after(eviction.Refusal(kind, ""), 1)[0] for kind in backoff.NEEDS_HUMAN}
-    return ", ".join(sorted(f"`{kind}`" for kind in backoff.NEEDS_HUMAN)), wait
+    (wait,) = {wait_after(eviction.Refusal(kind, ""), 1)[0] for kind in NEEDS_HUMAN}
+    return ", ".join(sorted(f"`{kind}`" for kind in NEEDS_HUMAN)), wait
 
 
 def overload() -> tuple[float, float]:
     """The first and the longest pause of a server that names none."""
-    pause = _backoff.OverloadPause()
+    pause = OverloadPause()
     refusal = eviction.Refusal(eviction.RefusalKind.OVERLOADED, "")
     pauses, now = [], 0.0
     for _ in range(20):
@@ -127,7 +128,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "growth of that interval": f"{default(EvictionThrottle, 'factor'):g} (none), "
         f"at most {default(EvictionThrottle, 'max_interval'):g} s",
         f"after a refusal that only a human can end ({for_humans()[0]})": f"{for_humans()[1]:g} s",
-        "Retry-After of the server": f"at most {status.MAX_RETRY_AFTER:g} s",
+        "Retry-After of the server": f"at most {MAX_RETRY_AFTER:g} s",
         "overload without a Retry-After": "{:g} s doubling to {:g} s".format(*overload()),
         "one eviction request": f"{default(eviction.evict, 'timeout'):g} s",
         "eviction requests at a time, per node": f"{default(eviction.evict_node, 'concurrency')}",

@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError
+from eviction import DrainError, EvictionThrottle
 from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError, checks
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match
@@ -270,6 +270,20 @@ async def _(names: dict[str, Any]) -> None:
             with pytest.raises(DrainError) as raised:
                 await names["retire"](["node-1", "node-2", "node-9"])
         assert [f"{raised.value}\n"] == blocks("eviction", "text")
+
+
+@scenario("eviction: evict_once")
+async def _(names: dict[str, Any]) -> None:
+    async with cluster() as (server, api), InformerFactory(api) as factory:
+        evictions, pods = FakeEvictions(server), factory.informer(PODS, field_selector="spec.nodeName=node-1")
+        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
+        names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
+        await pods.wait_for_sync()
+        assert (await names["evict_once"](api, "node-1", pods.lister.list())).delay == 30
+        server.delete(BUDGETS, "web", namespace="shop")
+        await asyncio.sleep(30)
+        assert (await names["evict_once"](api, "node-1", pods.lister.list())).delay is None
+        assert evictions.evicted == ["shop/web-1"]
 
 
 @scenario("eviction: operate")
