@@ -112,8 +112,16 @@ def package(session: nox.Session) -> None:
 
 @nox.session
 def faults(session: nox.Session) -> None:
-    """The long simulations, with fixed examples. `INFORMER_FAULT_EXAMPLES=5000 nox -s faults` tries so many new ones."""
+    """The long simulations, with fixed examples. `INFORMER_FAULT_EXAMPLES=5000 nox -s faults` tries so many new ones.
+
+    With `-- drains`, so many scenes go to `kubectl drain` and to our command instead, on a cluster as for `real`.
+    """
     _install(session, "tests", "clients", "peers")
+    if session.posargs[:1] == ["drains"]:
+        session.posargs.pop(0)
+        with _cluster(session):
+            _pytest(session, "-m", "real", "tests/real/test_drain_beside_kubectl_real.py")
+        return
     _pytest(session, "-m", "long and not real", *PARALLEL)
 
 

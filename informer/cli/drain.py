@@ -13,15 +13,19 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Final
+
+from attrs import evolve
 
 from eviction.drains.decide.rules import node_names
 from eviction.drains.drain import drain
 from eviction.drains.objects import NODES, Node
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, NodeProgress, timed_out
 from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, is_missing, list_objects, read_node, run_all
-from informer.cli.drain_display import Lines, LiveLines, with_flags
+from informer.cli.drain_display import Lines, LiveLines, total, with_flags
 from informer.cli.errors import CommandError, explain, one_line
+from informer.cli.render import count
+from informer.cli.target import cluster_name
 from informer.client.connection import connect
 from informer.core.errors import ApiError
 
@@ -31,40 +35,54 @@ _LAST_LOOK_SECONDS: Final = 3.0
 
 async def run(options: argparse.Namespace) -> int:
     """Drain the nodes; returns the exit code."""
+    with _cancelled_by_sigterm() as terminated:
+        try:
+            return await _run(options)
+        except asyncio.CancelledError:
+            if terminated:
+                return _TERMINATED
+            raise
+
+
+async def _run(options: argparse.Namespace) -> int:
     try:
         nodes = node_names(options.nodes)
     except ValueError as error:
         raise CommandError(one_line(error)) from None
     async with connect(options.kubeconfig, options.context) as api:
-        user = f"context {api.context}" if api.context else "the account of this pod"
-        cluster = one_line(f"{api.configuration.host} ({user})")
+        client, cluster = Client(api, request_seconds=options.request_timeout or None), cluster_name(api)
         if options.selector is not None:
-            nodes = await _selected(api, options.selector, cluster)
+            nodes = await _selected(client, options.selector, cluster)
         what = "dry run on" if options.dry_run else "draining"
-        count = f"{len(nodes)} node{'s' * (len(nodes) != 1)}"
-        note = f"{what} {count} of {cluster}" if nodes else f"no node of {cluster} has these labels; nothing is drained"
-        print(note, file=sys.stderr, flush=True)
+        note = f"{what} {count(len(nodes), 'node')} of {cluster}"
+        print(note if nodes else f"no node of {cluster} has these labels; nothing is drained", file=sys.stderr)
+        if options.namespace:
+            print("warning: -n changes nothing; a drain takes the pods of all namespaces", file=sys.stderr)
         display = _display(options, nodes)
         try:
-            with _warnings_on(display, enabled=not options.verbose), _cancelled_by_sigterm() as terminated:
-                await _drain(api, nodes, options, display)
+            with _warnings_on(display, enabled=not options.verbose):
+                await _drain(client, nodes, options, display)
         except asyncio.CancelledError:
-            await _finish(api, nodes, options, display, interrupted=True)
-            if terminated:
-                return _TERMINATED
+            await _finish(client, nodes, options, display, interrupted=True)
             raise
-        return await _finish(api, nodes, options, display, interrupted=False)
+        return await _finish(client, nodes, options, display, interrupted=False)
 
 
-async def _drain(api: Any, nodes: list[str], options: argparse.Namespace, display: Lines) -> None:
+async def _drain(client: Client, nodes: list[str], options: argparse.Namespace, display: Lines) -> None:
     clock = asyncio.get_running_loop().time
     ends_at = clock() + options.timeout if options.timeout else None
+
+    def on_progress(state: NodeProgress) -> None:
+        # kubectl's dry run on the client asks no budget, so scripts do not expect one to fail it.
+        excused = options.dry_run == "client" and state.timed_out and not options.strict
+        display.update(evolve(state, failed=False, timed_out=False) if excused else state)
+
     try:
-        if options.selector is None and len(nodes) > 1 and not await _all_exist(api, nodes, display, ends_at):
+        if options.selector is None and len(nodes) > 1 and not await _all_exist(client, nodes, display, ends_at):
             return
         with suppress(DrainError):  # the display has the last state of each node
             await drain(
-                api,
+                client.api,
                 nodes,
                 timeout=None if ends_at is None else max(ends_at - clock(), 1e-3),  # 0 would be no limit
                 force=options.force,
@@ -75,18 +93,26 @@ async def _drain(api: Any, nodes: list[str], options: argparse.Namespace, displa
                 last=options.last,
                 wait_for_volumes=options.wait_for_volumes,
                 volume_timeout=options.volume_timeout,
-                dry_run=options.dry_run,
-                on_progress=display.update,
+                dry_run=bool(options.dry_run),
+                on_progress=on_progress,
+                # kubectl's dry run on the server asks again until its time is up, and then fails.
+                strict=options.strict or (options.dry_run == "server" and ends_at is not None),
+                parallel=options.parallel,
+                critical_last=options.critical_last,
+                keep_one_ready=options.keep_one_ready,
+                disable_eviction=options.disable_eviction,
+                skip_wait_for_delete_timeout=max(options.skip_wait_for_delete_timeout, 0),
+                request_timeout=options.request_timeout,
             )
     finally:
         display.close()
 
 
-async def _all_exist(api: Any, nodes: list[str], display: Lines, ends_at: float | None) -> bool:
+async def _all_exist(client: Client, nodes: list[str], display: Lines, ends_at: float | None) -> bool:
     """Report wrong names before anything changes, as kubectl does. In `--force false`, the second word is such a name."""
     try:
         async with asyncio.timeout_at(ends_at):
-            found = await _read_nodes(api, nodes, {})
+            found = await _read_nodes(client, nodes, {})
     except TimeoutError:
         failed = [timed_out(NodeProgress(name, problem="not begun")) for name in nodes]
     else:  # other errors are left to the drain, which tries again
@@ -96,14 +122,14 @@ async def _all_exist(api: Any, nodes: list[str], display: Lines, ends_at: float 
     return not failed
 
 
-async def _read_nodes(api: Any, names: Sequence[str], found: dict[str, Node | None]) -> dict[str, Node | None]:
+async def _read_nodes(client: Client, names: Sequence[str], found: dict[str, Node | None]) -> dict[str, Node | None]:
     """Add each node to `found` as its answer comes: None if it does not exist, and nothing after another error."""
     slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
 
     async def look(name: str) -> None:
         try:
             async with slots:
-                found[name], _ = await read_node(Client(api), name)
+                found[name], _ = await read_node(client, name)
         except ApiError as error:
             if is_missing(name, error):
                 found[name] = None
@@ -112,9 +138,9 @@ async def _read_nodes(api: Any, names: Sequence[str], found: dict[str, Node | No
     return found
 
 
-async def _selected(api: Any, selector: str, cluster: str) -> list[str]:
+async def _selected(client: Client, selector: str, cluster: str) -> list[str]:
     try:
-        return [node.name async for node in list_objects(Client(api), NODES, label_selector=selector)]
+        return [node.name async for node in list_objects(client, NODES, label_selector=selector)]
     except ApiError as error:
         if error.status == 403:
             raise CommandError(f"{one_line(error)}; ask for the right to list nodes, or name them") from None
@@ -123,38 +149,43 @@ async def _selected(api: Any, selector: str, cluster: str) -> list[str]:
 
 def _display(options: argparse.Namespace, nodes: list[str]) -> Lines:
     if options.output == "json":
-        return Lines(sys.stderr)
+        return Lines(sys.stderr, nodes)
     live = sys.stdout.isatty() and os.environ.get("TERM") != "dumb" and not (options.verbose or options.dry_run)
-    return LiveLines(sys.stdout, nodes) if live else Lines(sys.stdout)
+    return LiveLines(sys.stdout, nodes) if live else Lines(sys.stdout, nodes)
 
 
-async def _finish(api: Any, nodes: list[str], options: argparse.Namespace, display: Lines, *, interrupted: bool) -> int:
+async def _finish(
+    client: Client, nodes: list[str], options: argparse.Namespace, display: Lines, *, interrupted: bool
+) -> int:
     """Say what is not drained and what stays cordoned; returns the exit code."""
-    states = [display.latest.get(node, NodeProgress(node, problem="not begun")) for node in nodes]
+    states = display.states
     done = all(state.done for state in states)
-    if not (done or options.dry_run):
+    if options.output == "json":
+        print(json.dumps({"drained": done and bool(nodes), "nodes": [*map(_document, states)]}, indent=2), flush=True)
+    if not options.dry_run:
         for state in states:
             if not state.done:
                 display.say(f"{'interrupted' if interrupted else 'error'}: {state}", sys.stderr)
-        display.say(await _what_stays_cordoned(api, nodes, options), sys.stderr)
-    if options.output == "json":
-        print(json.dumps({"drained": done and bool(nodes), "nodes": [*map(_document, states)]}, indent=2))
+        if len(nodes) > 1:
+            display.say(total(states), sys.stderr)
+        if not done:
+            display.say(await _what_stays_cordoned(client, nodes, options), sys.stderr)
     return int(any(state.failed for state in states))
 
 
-async def _what_stays_cordoned(api: Any, nodes: Sequence[str], options: argparse.Namespace) -> str:
+async def _what_stays_cordoned(client: Client, nodes: Sequence[str], options: argparse.Namespace) -> str:
     """Ask the server, since a cordon may have been under way."""
     found: dict[str, Node | None] = {}
     with suppress(TimeoutError):
         async with asyncio.timeout(_LAST_LOOK_SECONDS):
-            await _read_nodes(api, nodes, found)
+            await _read_nodes(client, nodes, found)
     cordoned = dict.fromkeys(nodes) | {name: bool(node and node.spec.unschedulable) for name, node in found.items()}
     if not (names := [name for name in nodes if cordoned[name] is not False]):
         return "no node is cordoned"
     cluster = [f"--{flag}={value}" for flag in ("kubeconfig", "context") if (value := getattr(options, flag))]
-    count = f"{len(names)} node{'s' * (len(names) > 1)}"
     verb = "may be" if None in cordoned.values() else "stay" if len(names) > 1 else "stays"
-    return f"{count} {verb} cordoned. To undo that, run: {shlex.join(['kubectl', 'uncordon', *cluster, *names])}"
+    command = shlex.join(["kubectl", "uncordon", *cluster, *names])
+    return f"{count(len(names), 'node')} {verb} cordoned. To undo that, run: {command}"
 
 
 def _document(state: NodeProgress) -> dict[str, object]:
@@ -169,6 +200,7 @@ def _document(state: NodeProgress) -> dict[str, object]:
         "evicted": state.evicted,
         "left": state.left,
         "unconfirmed": state.unconfirmed,
+        "skipped": state.skipped,
         "volumes": state.volumes,
     }
 

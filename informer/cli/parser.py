@@ -172,7 +172,7 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     """Read the arguments; what contradicts itself ends with exit code 2."""
     called = Path(sys.argv[0]).name
     whole = parser(called if arguments is None and not called.endswith((".py", "-c")) else _MODULE)
-    options, rest = whole.parse_known_args(arguments)
+    options, rest = whole.parse_known_args(drain_options.for_argparse(sys.argv[1:] if arguments is None else arguments))
     if options.command == "drain":
         whole.prog += " drain"
         if mistake := drain_options.mistake(options, rest):

@@ -8,17 +8,21 @@ import os
 import pty
 import signal
 import sys
+import termios
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from eviction import NodeProgress
+from informer.cli.drain_display import frame
 from informer.cli.parser import parse
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, NODES
 from tests.cli.conftest import Cli
 from tests.cli.test_main import start
-from tests.eviction.drains.simulation import EVICTION, Simulation
+from tests.eviction.drains.simulation import EVICTION, GRACE, TOLERATES, Simulation
 from tests.processes import finished
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
@@ -37,7 +41,10 @@ async def test_as_in_a_script(server: Simulation, cli: Cli) -> None:
     stay = [server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1", "db")]
     flags = "--force node/n1 --delete-emptydir-data=true --ignore-daemonsets --grace-period 7 --pod-selector=app!=db"
     outcome = await cli("drain", "n0", *flags.split(), "--timeout=5m", "--dry-run=none")
-    assert (outcome.code, outcome.err) == (0, f"draining 2 nodes of {server.url} (context fake)\n")
+    assert (outcome.code, outcome.err.splitlines()) == (
+        0,
+        [f"draining 2 nodes of {server.url} (context fake)", "2 of 2 nodes drained; 1 pod evicted"],
+    )
     assert sorted(outcome.out.splitlines()) == [
         "n0: 1 pod not gone yet: default/web-0 (terminating)",
         "n0: drained",
@@ -47,6 +54,177 @@ async def test_as_in_a_script(server: Simulation, cli: Cli) -> None:
     assert [
         json.loads(one.body)["deleteOptions"]["gracePeriodSeconds"] for one in server.requests if EVICTION(one)
     ] == [7]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        # kubespray's upgrade, its second attempt, and its fallback
+        "--kubeconfig FILE drain --force --ignore-daemonsets --grace-period 300 --timeout 360s --delete-emptydir-data n0",
+        (
+            "--kubeconfig FILE drain --force --ignore-daemonsets --grace-period 0 --timeout 360s --delete-emptydir-data n0"
+            " --pod-selector app!=db"
+        ),
+        (
+            "--kubeconfig FILE drain --force --ignore-daemonsets --grace-period 300 --timeout 360s --delete-emptydir-data n0"
+            " --disable-eviction"
+        ),
+        # minikube's `node delete`
+        (
+            "drain n0 --force --grace-period=1 --skip-wait-for-delete-timeout=1 --disable-eviction --ignore-daemonsets"
+            " --delete-emptydir-data"
+        ),
+        # the shutdown script of terraform-google-kubernetes-engine
+        "--kubeconfig=FILE drain --force=true --ignore-daemonsets=true --delete-local-data n0",
+        # the other ways in which kubectl takes its flags
+        "drain n0 --ignore-daemonsets --delete-emptydir-data --disable-eviction=false -n prod",
+        "--context fake -v 3 -nprod drain n0 --ignore-daemonsets --delete-emptydir-data",
+        "-v=2 --request-timeout 30 drain --ignore-daemonsets --delete-emptydir-data -v2 n0 --v 0",
+        "drain n0 --ignore-daemonsets --delete-emptydir-data --request-timeout=0 --v=4 --chunk-size=0 --selector=",
+        "--cache-dir drain drain -v n0 --ignore-daemonsets --delete-emptydir-data --skip-wait-for-delete-timeout -1",
+    ],
+)
+async def test_lines_of_public_scripts(server: Simulation, cli: Cli, kubeconfig: Path, line: str) -> None:
+    """When the name of kubectl is replaced in a script, the rest of its line should drain the node, and no other."""
+    server.pod("n0", volumes=[{"emptyDir": {}}])
+    agent, other = server.pod("n0", "agent", owner="DaemonSet"), server.pod("n1")
+    outcome = await cli(*(word.replace("FILE", str(kubeconfig)) for word in line.split()))
+    assert (outcome.code, server.on("n0"), server.on("n1")) == (0, [agent], [other]), outcome.err
+    assert ("-n changes nothing" in outcome.err) is ("prod" in line)
+
+
+@pytest.mark.parametrize(("flag", "verbose"), [("-v", True), ("-v=2", True), ("--v 10", True), ("-v 0", False)])
+def test_levels(flag: str, verbose: bool) -> None:
+    """When `-v` has a level, any but 0 should show the log, and none should be taken for a node."""
+    options = parse(["drain", *flag.split(), "n0"])
+    assert (options.verbose, options.nodes) == (verbose, ["n0"])
+
+
+async def test_a_secret_before_the_command(server: Simulation, cli: Cli) -> None:
+    """When a flag that is not honoured stands before `drain`, it should be named without its value."""
+    error = (await cli("--token", "s3cret", "drain", "n0")).error
+    assert ("does not take --token" in error, "s3cret" in error, server.requests) == (True, False, []), error
+
+
+async def test_without_evictions(server: Simulation, cli: Cli) -> None:
+    """When evictions are disabled, it should delete a pod past its closed budget, and say that budgets are bypassed."""
+    server.budget("web", 0)
+    server.pod("n0")
+    assert ((await cli("drain", "n0", "--timeout=5m")).code, server.evicted) == (1, [])
+    server.asked.clear()
+    outcome = await cli("drain", "n0", "--disable-eviction")
+    assert (outcome.code, server.on("n0"), server.asked, "bypass" in outcome.err) == (0, [], [], True)
+
+
+async def test_strict(server: Simulation, cli: Cli) -> None:
+    """When a node is drained but for a volume or a pod that came back, `--strict` should fail it, and name what is left."""
+    server.pod("n0", "db", detaches_after=900)
+    server.pod("n1", comes_back=True, tolerations=TOLERATES)
+    outcome = await cli("drain", "n0", "n1", "n2", "--strict", "-o", "json")
+    document: Any = outcome.json
+    assert (outcome.code, document["drained"]) == (1, False)
+    assert [(one["drained"], one["volumes"], one["left"]) for one in document["nodes"]] == [
+        (False, ["db-0"], []),
+        (False, [], ["default/web-2"]),
+        (True, [], []),
+    ]
+
+
+async def test_a_pod_that_never_ends(server: Simulation, cli: Cli) -> None:
+    """When a pod has been past its grace period for the given seconds, it should be skipped and named."""
+    server.pod("n0", stops_after=None)
+    outcome = await cli("drain", "n0", "--skip-wait-for-delete-timeout=60", "--timeout=10m", "-o", "json")
+    document: Any = outcome.json
+    assert (outcome.code, document["nodes"][0]["skipped"]) == (0, ["default/web-0"])
+    assert GRACE + 59 <= server.elapsed <= GRACE + 62
+
+
+async def test_a_request_without_an_answer(server: Simulation, cli: Cli) -> None:
+    """When a request hangs, it should be sent again after `--request-timeout`."""
+    server.faults.add(match("get", NODES), faults.NoAnswer(), times=3)
+    assert ((await cli("drain", "n0", "n1", "--request-timeout=2")).code, server.elapsed < 10) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("flags", "rounds"),
+    [
+        ([], [0, 0, 10]),
+        (["--parallel=1"], [0, 10, 20]),
+        (["--critical-last=false"], [0, 0, 0]),
+    ],
+)
+async def test_order(server: Simulation, cli: Cli, flags: list[str], rounds: list[int]) -> None:
+    """When the nodes at a time are limited, or critical pods are not to wait, the evictions should follow."""
+    server.pod("n0", "web", stops_after=10)
+    server.pod("n0", "dns", stops_after=10, priorityClassName="system-cluster-critical")
+    server.pod("n1", "db", stops_after=10)
+    assert (await cli("drain", "n0", "n1", *flags)).code == 0
+    assert [round(time, -1) for time, _, _ in server.evicted] == rounds
+
+
+@pytest.mark.parametrize(("flags", "together"), [([], False), (["--keep-one-ready=false"], True)])
+async def test_two_replicas(server: Simulation, cli: Cli, flags: list[str], together: bool) -> None:
+    """When an app without a budget has a replica on each of two nodes, both should go at once only on request."""
+    for node in ("n0", "n1"):
+        server.pod(node, stops_after=10)
+    assert (await cli("drain", "n0", "n1", *flags)).code == 0
+    (first, *_), (second, *_) = server.evicted
+    assert (first == second) is together
+
+
+@pytest.mark.parametrize(
+    ("flags", "code"),
+    [("--dry-run=server", 1), ("--dry-run=server --timeout=1m", 1), ("--dry-run=client", 0), ("--dry-run", 0)],
+)
+async def test_a_dry_run_as_a_gate(server: Simulation, cli: Cli, flags: str, code: int) -> None:
+    """When a budget can never open, a dry run should name it, and exit as that of kubectl does."""
+    server.budget("web", 0)
+    server.pod("n0")
+    outcome = await cli("drain", "n0", *flags.split(), "-o", "json")
+    document: Any = outcome.json
+    assert (outcome.code, document["nodes"][0]["failed"], "budget web" in outcome.err) == (code, bool(code), True)
+
+
+async def test_interrupted_early(server: Simulation, cli: Cli, capsys: pytest.CaptureFixture[str]) -> None:
+    """When it is interrupted while the first evictions are under way, it should not say that nothing has begun."""
+    server.pod("n0", stops_after=None)
+    server.pod("n0", "db")
+    server.faults.add(EVICTION, faults.NoAnswer())
+    draining = asyncio.create_task(cli("drain", "n0"))
+    await asyncio.sleep(0.1)
+    draining.cancel()
+    await asyncio.wait([draining])
+    said = capsys.readouterr().err
+    assert (len(server.evicted), "not begun" in said, "(terminating)" in said) == (1, False, True), said
+
+
+async def test_terminated_before_it_begins(server: Simulation, cli: Cli) -> None:
+    """When SIGTERM comes while it still looks for the nodes, it should end with its code, and have changed nothing."""
+    server.faults.add(match("list", NODES), faults.NoAnswer())
+    server.later(1, signal.raise_signal, signal.SIGTERM)
+    version = server.resource_version
+    assert ((await asyncio.create_task(cli("drain", "-l", "pool"))).code, server.resource_version) == (143, version)
+
+
+def test_live_lines_of_many_nodes() -> None:
+    """When 30 nodes with long names share 80 columns, it should show the total and every reason in full, failures first."""
+    closed = "disruption budget web allows no disruption even with all its pods ready: add a replica or lower its minAvailable"
+    names = [f"ip-10-0-{number}-142.eu-central-1.compute.internal" for number in range(30)]
+    states = [NodeProgress(names[0], done=True, evicted=("shop/db-0",))]
+    states += [
+        NodeProgress(name, blocked={f"shop/{name}": closed, f"db/{name}": "terminating"}) for name in names[1:-1]
+    ]
+    states += [NodeProgress(names[-1], failed=True, blocked={"shop/debug": "no controller: force=True evicts it"})]
+    lines = frame(states, 79, 23)
+    assert max(map(len, lines)) <= 79
+    assert "\n".join(lines).replace("\n  ", " ").splitlines() == [
+        "1 of 30 nodes drained, 1 failed; 1 pod evicted, 57 still there",
+        f"FAILED: 1 pod on {names[-1]}: no controller: --force evicts it",
+        f"28 pods on {names[1]} and 27 other nodes: {closed}",
+        f"28 pods on {names[1]} and 27 other nodes: terminating",
+    ]
+    assert frame(states, 79, 5)[3:] == ["and 2 other reasons"]
+    assert len(frame(states, 2, 1)) == 1
 
 
 @pytest.mark.parametrize(
@@ -76,6 +254,7 @@ async def test_a_node_that_does_not_exist(server: Simulation, cli: Cli, words: l
     assert outcome.err.splitlines()[1:] == [
         "error: n0: not begun",
         f"error: {words[-1]}: the node does not exist",
+        "0 of 2 nodes drained, 1 failed; 0 pods evicted",
         "no node is cordoned",
     ]
 
@@ -135,13 +314,11 @@ async def test_a_selector_that_matches_nothing(server: Simulation, cli: Cli) -> 
 @pytest.mark.parametrize(
     ("arguments", "named"),
     [
-        (["n0", "--disable-eviction"], "does not take --disable-eviction: pods are always evicted"),
-        (["--skip-wait-for-delete-timeout", "60", "n0"], "does not take --skip-wait-for-delete-timeout"),
         (["n0", "--token=s3cret"], "does not take --token: put it"),
         (["n0", "-shttps://s3cret"], "does not take -s"),
         (["n0", "--insecure-skip-tls-verify"], "does not take --insecure-skip-tls-verify"),
-        (["n0", "--v=6"], "does not take --v"),
-        (["n0", "-v", "6"], "-v takes no level"),
+        (["n0", "--v=high"], "does not take --v"),
+        (["n0", "--parallel=-1"], "a number of nodes"),
         (["n0", "--forc"], "does not take --forc"),
         (["n0", "--force=no"], "--force"),
         (["n0", "--dry-run=maybe"], "--dry-run"),
@@ -194,7 +371,7 @@ async def test_help(
 async def test_interrupted_at_a_terminal(
     server: Simulation, number: int, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a drain is interrupted, its live lines should be removed, and it should say what stays cordoned."""
+    """When a drain is interrupted, the terminal should be as before, and it should say what stays cordoned."""
     monkeypatch.setenv("TERM", "xterm")
     server.budget("web", 1, replaced_after=None)
     for node in ("n0", "n0", "n1"):
@@ -204,22 +381,22 @@ async def test_interrupted_at_a_terminal(
 
     def on_output() -> None:
         screen.extend(os.read(ours, 65536))
-        if (
-            b"n1  1 pod left: disruption budget web allows no disruption on this node" in screen
-            and b"n0  1 pod left" in screen
-        ):
+        if b"1 of 3 nodes drained; 1 pod evicted, 2 still there" in screen:
             seen.set()
 
     asyncio.get_running_loop().add_reader(ours, on_output)
     try:
         process = await start("drain", "n0", "n1", "n2", stdout=theirs)
         await asyncio.wait_for(seen.wait(), 120)
+        echoes = [termios.tcgetattr(theirs)[3] & termios.ECHO]
         process.send_signal(number)
         _, errors = await finished(process)
+        echoes += [termios.tcgetattr(theirs)[3] & termios.ECHO]
         await asyncio.sleep(0.1)
     finally:
         asyncio.get_running_loop().remove_reader(ours)
         os.close(ours)
         os.close(theirs)
+    assert echoes == [0, termios.ECHO]  # or else Enter would leave old lines behind
     assert (process.returncode, screen.endswith(b"A\r \x1b[J\r")) == (code, True)
     assert errors.decode().splitlines()[-1] == "3 nodes stay cordoned. To undo that, run: kubectl uncordon n0 n1 n2"

@@ -18,14 +18,16 @@ from attrs import frozen
 from informer.cli.main import execute
 from informer.cli.parser import parse
 from informer.testing import FakeApiServer
+from informer.testing.eviction import NODES
 from tests.cli.conftest import CRDS, NODEPOOLS, nodepools_crd
 from tests.docs.pages import ROOT, blocks, page, tables
+from tests.eviction.drains.simulation import Simulation
 from tests.processes import finished, within
 
 pytestmark = pytest.mark.real_time
 
-SCAN, GATE, WATCH, _, RULES = blocks("cli", "sh")
-SCANNED, WATCHED = blocks("cli", "text")
+SCAN, GATE, WATCH, DRAIN, DRAIN_GATE, RULES = blocks("cli", "sh")
+SCANNED, WATCHED, STILL_ATTACHED = blocks("cli", "text")
 CRD = nodepools_crd(nodeDrainTimeout={"type": "string", "pattern": "[a-z]$"})
 
 
@@ -146,3 +148,28 @@ def test_commands_of_the_page(capsys: pytest.CaptureFixture[str]) -> None:
             parse([row[0].strip("`").split()[0], "--help"])
         assert end.value.code == 0
     assert "usage" in capsys.readouterr().out
+
+
+def members(heading: str) -> set[str]:
+    """The names in the first column of a table."""
+    return {name for row in tables(page("cli"))[heading] for name in re.findall(r"`(\w+)`", row[0])}
+
+
+async def test_members_of_a_scan(shell: Shell) -> None:
+    """When a scan prints JSON, it should have the members of the page's table."""
+    _, out = await shell.command(f"{SCAN.strip()} -o json")
+    assert json.loads(out).keys() == members("The report as JSON")
+
+
+async def test_drain(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """When the page's drains are run, they should print its warning and the members of its table."""
+    async with Simulation() as server:
+        for node in ("node-1", "node-2"):
+            server.create(NODES, {"metadata": {"name": node}})
+        server.attach("node-1", "pvc-7f3a", 0)
+        more = [f"--kubeconfig={server.kubeconfig(tmp_path / 'config')}", "--volume-timeout=1ms", "-ojson"]
+        for line in (DRAIN_GATE.partition("||")[0], DRAIN):
+            capsys.readouterr()
+            assert await execute(parse([*line.split()[1:], *more])) == 0
+    out, err = capsys.readouterr()
+    assert (STILL_ATTACHED in err, json.loads(out)["nodes"][0].keys()) == (True, members("The result as JSON"))

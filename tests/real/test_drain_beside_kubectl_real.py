@@ -62,7 +62,8 @@ class Run:
 
 def complaints(scene: Scene, kubectl: Run, ours: Run) -> Iterator[str]:
     """Yield each way in which our command was worse."""
-    if kubectl.code == 0 and ours.code != 0:
+    foresees_failure = "--dry-run=client" in scene.flags and "more than one disruption budget" in ours.err
+    if kubectl.code == 0 and ours.code != 0 and not foresees_failure:
         yield "kubectl succeeds, and we do not"
     if not ours.out:
         yield "we have printed no report"
