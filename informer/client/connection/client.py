@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
@@ -44,6 +44,16 @@ class ConnectedClient(ApiClient):
         call: Any = super().call_api
         # Made only once it is awaited: the coroutine of a task that is cancelled before it starts would cause a warning.
         return call(*args, **kwargs) if kwargs.get("async_req") else without_credentials(lambda: call(*args, **kwargs))
+
+    if not TYPE_CHECKING:  # a type checker would accept every attribute
+
+        def __getattr__(self, name: str) -> Any:
+            if name == "param_serialize":  # the API classes of the official package begin each request with it
+                raise AttributeError(
+                    "informer.connect() does not serve the API classes of kubernetes.aio;"
+                    " import them from kubernetes_asyncio.client"
+                )
+            return object.__getattribute__(self, name)
 
     async def close(self) -> None:
         """Close all connections, and end the login."""

@@ -50,13 +50,15 @@ async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
 
 def subject(user: User) -> object:
     """Return the person that the stored ID token names, if there is one."""
-    return claims(_config(user).get("id-token", "")).get("sub")
+    return _subject(_config(user))
 
 
 async def _renew(user: User, until: float) -> dict[str, str]:
     in_file = _read_again(user)
     key = tuple(map(in_file.get, _LOGIN + _TOKENS))
-    config = in_file | _unstored.get(key, {}) if in_file else _config(user)
+    config = in_file | _unstored.get(key, {})
+    if not _is_same_login(_config(user), config):  # it is neither used nor overwritten
+        in_file, config = {}, _config(user)
     if _due(config) > until:
         return _keep(user, config)
     try:
@@ -82,14 +84,19 @@ async def _renew(user: User, until: float) -> dict[str, str]:
 
 
 def _read_again(user: User) -> dict[str, str]:
-    """Return the provider's fields as the kubeconfig has them now; none if it has no longer this person's login."""
+    """Return the provider's fields as the kubeconfig has them now."""
     with suppress(ConfigError):
-        now = Kubeconfig([user.file]).user(user.name)
-        if now and subject(user) in (None, subject(now)):
-            config, ours = _config(now), _config(user)
-            if all(config.get(name) == ours.get(name) for name in _LOGIN):
-                return config
+        if now := Kubeconfig([user.file]).user(user.name):
+            return _config(now)
     return {}
+
+
+def _is_same_login(ours: Mapping[str, str], other: Mapping[str, str]) -> bool:
+    return all(ours.get(name) == other.get(name) for name in _LOGIN) and _subject(ours) in (None, _subject(other))
+
+
+def _subject(config: Mapping[str, str]) -> object:
+    return claims(config.get("id-token", "")).get("sub")
 
 
 def _config(user: User) -> dict[str, str]:

@@ -668,3 +668,11 @@ async def test_the_pipe_is_closed_once(path: Path, plugin: Plugin, monkeypatch: 
     monkeypatch.setattr(subprocess.Popen, "__init__", init)
     async with connect(write(path, me=plugin.user)):
         assert open_when_closed == [True]
+
+
+async def test_classes_of_the_official_package(server: Server, path: Path) -> None:
+    """When an API class of `kubernetes.aio` gets the client, its first call should say which classes to use."""
+    official = pytest.importorskip("kubernetes.aio.client")
+    async with connect(write(path, server.url)) as api:
+        with pytest.raises(AttributeError, match="import them from kubernetes_asyncio"):
+            await official.CoreV1Api(api).list_namespace()

@@ -155,9 +155,10 @@ async def test_no_new_file(provider: Provider, path: Path, monkeypatch: pytest.M
     assert list(path.parent.iterdir()) == [path]
 
 
-async def test_read_only(provider: Provider, path: Path, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
+async def test_read_only(provider: Provider, path: Path, caplog: pytest.LogCaptureFixture, token: str | None) -> None:
     """When the file is read-only, it should stay, the clients of this process should go on, and one warning should say so."""
-    path.chmod(0o400)
+    write(path, provider.url, me=provider.user(**{"id-token": token})).chmod(0o400)
     content, provider.lifetime = path.read_bytes(), 5
     await use(path)
     await use(path)
