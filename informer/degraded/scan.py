@@ -56,7 +56,7 @@ async def scan(
 
     Raises:
         TypeError: the source is degraded already, a coroutine function, or a model that cannot work or comes with `decode`.
-        ValueError: `request_timeout` is less than a second.
+        ValueError: `request_timeout` is less than a second, or the source has only metadata and the model needs more.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
     """
     if not 1.0 <= request_timeout < math.inf:
@@ -65,7 +65,7 @@ async def scan(
     if model is not None:
         if decode is not None:
             raise TypeError("pass model= or decode=, not both")
-        decode = Reader(model, source.resource)
+        decode = Reader(model, source.resource, metadata_only=getattr(source, "metadata_only", False))
 
     async def attempt(limit: int | None) -> ScanReport:
         checking = DegradedListerWatcher(source, decode=cast("Any", decode), checks=checks, quarantine=_Silent())

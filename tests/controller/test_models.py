@@ -15,6 +15,7 @@ from prometheus_client import CollectorRegistry
 
 from informer import (
     Added,
+    ApiListerWatcher,
     Duration,
     InformerFactory,
     InformerOptions,
@@ -26,6 +27,7 @@ from informer import (
     Removed,
     Updated,
     checks,
+    scan,
 )
 from informer.controller import Context, Manager
 from informer.testing import FakeApiServer
@@ -325,3 +327,7 @@ async def test_the_kind_with_metadata_only(server: FakeApiServer) -> None:
         sites = factory.informer(WEBSITES, model=model, metadata_only=True)
         await factory.wait_for_sync()
         assert sites.lister["shop/a"] == model(api_version="example.test/v1", kind="Website")
+        source = ApiListerWatcher(api, WEBSITES, metadata_only=True)
+        assert (await scan(source, model=model)).bad == ()
+        with pytest.raises(ValueError, match="Website needs spec, and with metadata_only"):
+            await scan(source, model=Website)
