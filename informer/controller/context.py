@@ -142,8 +142,8 @@ class Context:
                 be right.
         """
         run = self._run
-        key, plain = run.key_of(resource, name, namespace), run.plain(resource, patch)
-        call = Patch(run, resource, key)
+        key = run.key_of(resource, name, namespace)
+        call, plain = Patch(run, resource, key), run.plain(resource, patch, key=key)
         match subresource:
             case "":
                 return await run.perform(resource, key, lambda: call.of_object(plain))

@@ -242,7 +242,7 @@ class Controller(Runner, Generic[M]):
             if self._finalize is None or not (has_current or has_former):
                 return None
             await set_deferred_owners(writes, finalized=False)
-            result = await checked_result(self._finalize(self._argument(obj), context), self._finalize)
+            result = await checked_result(self._finalize(self._argument(obj, writes), context), self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
                 try:
@@ -257,19 +257,20 @@ class Controller(Runner, Generic[M]):
         if self._finalize is not None and (has_former or not has_current):
             obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # the function begins only now
-        return await checked_result(self._reconcile(self._argument(obj), context), self._reconcile)
+        return await checked_result(self._reconcile(self._argument(obj, writes), context), self._reconcile)
 
-    def _argument(self, obj: KubeObject | QuarantinedObject) -> Any:
+    def _argument(self, obj: KubeObject | QuarantinedObject, writes: RunWriter) -> Any:
         """Return what the author's function gets. An instance is read anew, since the function may change it."""
         reader = self.informer.reader
         if reader is None or isinstance(obj, QuarantinedObject):
             return obj
         try:
-            return reader.read(obj)
+            writes.instance = reader.read(obj)
         except UnfitError:  # a validator that looks at the clock must not keep a finalizer from its run
-            if isinstance(obj, ModelledObject):
-                return deepcopy(obj.instance)
-            raise
+            if not isinstance(obj, ModelledObject):
+                raise
+            writes.instance = deepcopy(obj.instance)
+        return writes.instance
 
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:
         try:

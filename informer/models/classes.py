@@ -7,9 +7,9 @@ import inspect
 import re
 import sys
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime
 from functools import partial
 from importlib import import_module
 from types import SimpleNamespace
@@ -24,12 +24,7 @@ _GENERATED_TYPES = {
     "bytes": str,  # the clients keep the base64 text
     "bytearray": str,
 }
-_TIMES: Mapping[type, object] = {
-    datetime: datetime(2000, 1, 1, tzinfo=UTC),
-    date: date(2000, 1, 1),
-    timedelta: timedelta(minutes=1),
-}
-_SCALAR = str | int | float
+_CONTAINERS = (list, tuple, set, frozenset, dict, sorted)  # as converters they ask for nothing
 _TAG = "tag of the union"  # an argument that no constructor has
 
 
@@ -43,6 +38,7 @@ class Attribute:
         required: The constructor needs it.
         owner: The class or base that has the hint.
         loose: Any key that differs only by case and underscores is meant.
+        converter: One of attrs that does not say what it takes.
         validate: Runs the converter and validator of this attribute alone, on all arguments.
     """
 
@@ -53,6 +49,7 @@ class Attribute:
     required: bool
     owner: type = object
     loose: bool = False
+    converter: Callable[[Any], object] | None = None
     validate: Callable[[Mapping[str, Any]], object] | None = None
 
 
@@ -105,12 +102,40 @@ def camel(name: str) -> str:
     return first + "".join(word[:1].upper() + word[1:] for word in others)
 
 
+def empty_defaults(instance: Any) -> set[str]:
+    """Return the attributes of a Struct, an attrs class or a dataclass that are None or empty, as they are by default."""
+    cls, defaults = type(instance), {}
+    if isinstance(instance, msgspec.Struct):
+        defaults = dict(zip(reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False))
+    elif attrs.has(cls):
+        defaults = {one.name: one.default for one in attrs.fields(cls)}
+    else:
+        for one in dataclasses.fields(cls):
+            defaults[one.name] = one.default if one.default_factory is dataclasses.MISSING else attrs.Factory(list)
+    return {name for name, default in defaults.items() if _is_empty_default(getattr(instance, name, None), default)}
+
+
+def _is_empty_default(value: Any, default: Any) -> bool:
+    is_made = hasattr(default, "factory") or getattr(default, "default_factory", None) is not None
+    if value is None:
+        return not is_made and getattr(default, "default", default) is None  # inside a pydantic.Field
+    return (
+        isinstance(value, str | int | Collection) and not value and (is_made or value == default or default in ((), []))
+    )
+
+
 def _annotations(cls: type) -> Mapping[str, Any]:
     if sys.version_info >= (3, 14):  # where reading them evaluates them all
         import annotationlib  # noqa: PLC0415
 
         return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
     return inspect.get_annotations(cls)
+
+
+def resolve(hint: Any, scope: Mapping[str, Any]) -> Any:
+    """Return a hint with types in place of the names in it."""
+    holder = type("Holder", (), {"__annotations__": {"it": hint}})
+    return typing.get_type_hints(holder, {}, dict(scope), include_extras=True)["it"]
 
 
 def _hint(cls: type, name: str, names: Mapping[str, type]) -> tuple[Any, type]:
@@ -123,8 +148,7 @@ def _hint(cls: type, name: str, names: Mapping[str, type]) -> tuple[Any, type]:
                 variables = {one.__name__: one for one in getattr(owner, "__type_params__", ())}
                 module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
                 scope = {**names, **module, owner.__name__: owner, **inner, **variables}
-                holder = type("Holder", (), {"__annotations__": {name: annotations[name]}})
-                return typing.get_type_hints(holder, {}, scope, include_extras=True)[name], owner
+                return resolve(annotations[name], scope), owner
         except Exception as error:  # noqa: BLE001 - a hint is any expression
             raise TypeError(
                 f"the type of {cls.__name__}.{name} cannot be resolved: {error}."
@@ -146,6 +170,7 @@ def _of_dataclass(cls: Any, names: Mapping[str, type]) -> list[Attribute]:
         if one.init:
             hint, owner = _hint(cls, one.name, names)
             required = one.default is dataclasses.MISSING and one.default_factory is dataclasses.MISSING
+            required |= getattr(one.default, "is_required", bool)()  # a pydantic.Field
             attributes.append(_named(one.name, one.name, one.metadata, required=required)(hint, owner=owner))
     return attributes
 
@@ -155,29 +180,20 @@ def _of_attrs(cls: Any, names: Mapping[str, type]) -> list[Attribute]:
     for one in attrs.fields(cls):
         if one.init:
             hint, owner = _hint(cls, one.name, names)
-            hint = _takes(one.converter, one.type if hint is Any and isinstance(one.type, type) else hint)
+            hint, converter = _takes(one.converter, one.type if hint is Any and isinstance(one.type, type) else hint)
             named = _named(one.name, one.alias, one.metadata, required=one.default is attrs.NOTHING)
-            attributes.append(named(hint, owner=owner, validate=partial(_validate, one)))
+            attributes.append(named(hint, owner=owner, converter=converter, validate=partial(_validate, one)))
     return attributes
 
 
-def _takes(converter: Any, hint: Any) -> Any:
-    """Return the type of a converter's argument: the one that it declares, or else the attribute's.
-
-    One that refuses a time, as `datetime.fromisoformat` does, is there to make it, and gets what JSON has.
-    """
+def _takes(converter: Any, hint: Any) -> tuple[Any, Callable[[Any], object] | None]:
+    """Return the type that a converter declares for its argument. Else return the attribute's, and the converter to be asked."""
+    function = getattr(converter, "converter", converter)  # inside an attrs.Converter
     with suppress(Exception):
-        function = getattr(converter, "converter", converter)  # inside an attrs.Converter
-        return typing.get_type_hints(function)[next(iter(inspect.signature(function).parameters))]
-    for kind, sample in _TIMES.items():
-        if callable(converter) and hint in (kind, kind | None):
-            try:
-                converter(sample)
-            except (TypeError, AttributeError):
-                return _SCALAR if hint is kind else _SCALAR | None
-            except Exception:  # noqa: BLE001, S110 - it minds the value, not the type
-                pass
-    return hint
+        declared = typing.get_type_hints(function)[next(iter(inspect.signature(function).parameters))]
+        return (str if {str, bytes} <= {*typing.get_args(declared)} and hint is bytes else declared), None
+    needs_more = getattr(converter, "takes_self", False) or getattr(converter, "takes_field", False)
+    return hint, None if needs_more or function in _CONTAINERS else function
 
 
 def _validate(attribute: Any, given: Mapping[str, Any]) -> None:

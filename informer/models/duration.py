@@ -69,7 +69,7 @@ class Duration(timedelta):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return text_schema(cls._from_python)
+        return text_schema(cls, cls._from_python)
 
     @classmethod
     def _from_python(cls, value: object) -> Self:

@@ -29,7 +29,7 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return schema(cls._from_python, msgspec.to_builtins, "dict_schema")
+        return schema(cls, cls._from_python, msgspec.to_builtins, "dict_schema")
 
     @classmethod
     def _from_python(cls, value: object) -> Self:

@@ -1,15 +1,18 @@
-"""A pydantic model as a shape: pydantic reads it, after the JSON text was brought to Go's rules."""
+"""A pydantic class as a shape: pydantic reads it, and Go's rules for null, unknown keys and numbers are added around that.
+
+Most objects need none of those rules. A `_Guard` finds that out in one pass of msgspec, and pydantic gets their text as it
+is. That takes half of the time of `_Preparation`, which goes down the text in Python.
+"""
 
 from __future__ import annotations
 
-import dataclasses
+import json
 import logging
-import types
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from datetime import timedelta
-from importlib import import_module
-from typing import Annotated, Any, Self, TypeAlias, Union, get_args, get_origin, get_type_hints
+from functools import lru_cache
+from typing import Any, Self, TypeAlias, Union, get_origin
 
 import msgspec
 from attrs import Factory, define
@@ -17,22 +20,56 @@ from msgspec import Raw
 
 from informer.codec import fields
 from informer.core.problems import Path, Problem
-from informer.models import decode_errors
-from informer.models.expected import MISSING, OBJECT, Expected, any_of, of_hint
-from informer.models.shapes import MOST_PROBLEMS, RAW_NULL, Shape, fold, warn_of_spelling
+from informer.models import decode_errors, pydantic_schemas
+from informer.models.classes import camel
+from informer.models.expected import MISSING, OBJECT, Expected
+from informer.models.members import fold
+from informer.models.pydantic_places import Place, Places
+from informer.models.shapes import MOST_PROBLEMS, MOST_SKIPPED, NAMEABLE, RAW_NULL, Shape, warn_of_spelling
 
 _log = logging.getLogger("informer.models")
 
-_JSON_TYPE_ERRORS = {f"{name}_type" for name in ("int", "float", "bool", "string", "list", "dict", "model")}
+_FORBIDDEN = {"extra_forbidden", "unexpected_keyword_argument"}
+_MOST_CONVERTED = 3 * MOST_PROBLEMS  # each is compared with each error
 _members = msgspec.json.Decoder(dict[str, Raw]).decode
 _elements = msgspec.json.Decoder(list[Raw]).decode
+_Error: TypeAlias = Mapping[str, Any]
 # Errors of pydantic, each with what is left of its location.
-_Errors: TypeAlias = Sequence[tuple[Path, Mapping[str, Any]]]
+_Errors: TypeAlias = Sequence[tuple[Path, _Error]]
 
 
 def is_pydantic(cls: object) -> bool:
-    """True for a model of pydantic 2."""
-    return isinstance(cls, type) and hasattr(cls, "model_validate_json")
+    """True for a model or a dataclass of pydantic 2."""
+    return pydantic_schemas.is_model(cls) or pydantic_schemas.is_dataclass(cls)
+
+
+def keeps_own_rules(cls: Any) -> bool:
+    """True for a class that pydantic reads and writes. Its dataclass is one like any other, until it uses more of pydantic."""
+    return pydantic_schemas.is_model(cls) or (pydantic_schemas.is_dataclass(cls) and _uses_pydantic(cls))
+
+
+@lru_cache(1024)
+def _uses_pydantic(cls: Any) -> bool:
+    """An alias counts. So do validators and unions, unless an attribute such as `node_name` relies on our naming."""
+    try:
+        declared, members = pydantic_schemas.classes_in(cls)[cls], Places(cls).root.members.values()
+    except Exception:  # noqa: BLE001 - a hint that pydantic cannot resolve, which is reported as in any dataclass
+        return False
+    if any(one.alias or one.read_at != [(one.name,)] for one in declared):
+        return True
+    own = any(one["type"] in {"function-before", "function-wrap"} for one in _around(cls))
+    own |= any(one.is_validated or one.converts or one.is_union for place in members for one in _with_items(place))
+    return own and all(camel(one.name) == one.name for one in declared)
+
+
+def _around(cls: Any) -> Iterator[pydantic_schemas.Schema]:
+    schema = pydantic_schemas.adapter(cls).core_schema
+    while "schema" in schema:
+        yield (schema := schema["schema"])
+
+
+def _with_items(place: Place) -> Iterator[Place]:
+    yield from (place, place.each) if place.each else (place,)
 
 
 def warn_of_timedelta(attribute: str) -> None:
@@ -44,212 +81,222 @@ def warn_of_timedelta(attribute: str) -> None:
 
 
 @define(eq=False)
-class _Place:
-    """What the hints at one place ask for. Of a union it is what any branch asks for.
+class _Guard:
+    """Tells the objects that need no preparation. It refuses unknown keys, until it has learned that they are no near miss.
 
-    Attributes:
-        is_union: The location of an error names a branch here.
-        members: By key.
-        attributes: The name of the class and of the attribute, by key.
-        required: The keys that have no default and may be None.
-        each: For the items of a list and the values of a map.
-        forbids_unknown: The class would refuse a key that it does not have.
+    To make it anew takes 30 ms for a generated model of 150 classes, so that waits until its refusals have doubled.
     """
 
-    expected: Expected
-    is_union: bool = False
-    members: dict[str, _Place] = Factory(dict)
-    attributes: dict[str, tuple[str, str]] = Factory(dict)
-    required: set[str] = Factory(set)
-    each: _Place | None = None
-    nullable: bool = False
-    forbids_unknown: bool = False
-    _alike: dict[str, str] = Factory(dict)  # by its folded form, each key of which there was no warning
+    root: Place
+    _skipped: dict[Place, set[str]] = Factory(dict)
+    _decode: Callable[[bytes], object] | None = None
+    _is_behind: bool = False
+    _refusals: int = 0
 
-    @classmethod
-    def of(cls, hints: tuple[Any, ...], name: str, known: dict[object, Any], config: Any) -> _Place:
-        branches = [branch for hint in hints for branch in _branches(hint)]
-        if timedelta in branches:
-            warn_of_timedelta(name)
-        for n, branch in enumerate(branches):
-            if isinstance(branch, type) and dataclasses.is_dataclass(branch):
-                branches[n] = known.setdefault((branch, repr(config)), _as_model(branch, config))
-        identity = tuple(map(id, branches)) if any(map(is_pydantic, branches)) else object()
-        if identity in known:
-            found: _Place = known[identity]
-            return found
-        values = [branch for branch in branches if branch not in (None, type(None))]
-        place = known[identity] = cls(any_of(OBJECT if is_pydantic(one) else of_hint(one) for one in values))
-        place.is_union = any(len([*filter(lambda one: one is not type(None), _branches(hint))]) > 1 for hint in hints)
-        place.nullable = _is_nullable(branches)
-        below: dict[str, list[Any]] = {}
-        configs: dict[str, Any] = {}
-        for model in filter(is_pydantic, branches):
-            place.forbids_unknown |= model.model_config.get("extra") == "forbid"
-            for attribute, info in model.model_fields.items():
-                for key, hint in _keys(model, attribute, info):
-                    below.setdefault(key, []).append(hint)
-                    place.attributes[key] = (model.__name__, attribute)
-                    configs[key] = model.model_config
-                    place._alike |= {fold(key): key, fold(attribute): key}
-                if info.is_required() and _is_nullable(_branches(info.annotation)) and len(values) == 1:
-                    place.required.add(next(_keys(model, attribute, info))[0])
-        place.members |= {
-            key: cls.of((*one,), ".".join(place.attributes[key]), known, configs[key]) for key, one in below.items()
+    def passes(self, raw: bytes) -> bool:
+        if self._decode is None or (self._is_behind and self._refusals.bit_count() <= 1):
+            self._decode, self._is_behind = msgspec.json.Decoder(self._type(self.root, {})).decode, False
+        try:
+            self._decode(raw)
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            self._refusals += 1
+            return False
+        return True
+
+    def skip(self, place: Place, key: str) -> None:
+        skipped = self._skipped.setdefault(place, set())
+        if key not in skipped and len(skipped) < MOST_SKIPPED and NAMEABLE.fullmatch(key):
+            skipped.add(key)
+            self._is_behind = True
+
+    def _type(self, place: Place, done: dict[Place, Any]) -> Any:
+        """Return a type that takes no null. Values that it takes wrongly, pydantic refuses."""
+        if place not in done:
+            done[place] = None  # a class that contains itself: what is there needs a closer look
+            done[place] = self._of_parts(place, done) or Union[place.exact or (str, int, float, bool, list, dict)]  # noqa: UP007
+        return done[place]
+
+    def _of_parts(self, place: Place, done: dict[Place, Any]) -> Any:
+        def of(part: Place, *, takes_null: bool) -> Any:
+            hint = self._type(part, done)
+            return hint | None if takes_null and hint is not None else hint
+
+        if place.each and not place.members:
+            item = of(place.each, takes_null=place.each.nullable)
+            return list[item] | dict[str, item]  # type: ignore[valid-type]
+        if not place.members:
+            return None
+        if place.each or not all(map(NAMEABLE.fullmatch, place.members)):
+            return type(None)
+        hints = {
+            key: of(one, takes_null=one.nullable and key not in place.optional) for key, one in place.members.items()
         }
-        if items := [item for branch in branches for item in _items(branch)]:
-            place.each = cls.of((*items,), name, known, config)
-        return place
+        hints |= dict.fromkeys(self._skipped.get(place, ()), Raw)
+        return msgspec.defstruct(
+            "Guard",
+            [(f"f{n}", hints[key], *(() if key in place.fillers else (None,))) for n, key in enumerate(hints)],
+            rename={f"f{n}": key for n, key in enumerate(hints)},
+            forbid_unknown_fields=True,
+            kw_only=True,
+            gc=False,
+        )
 
-    def prepare(self, raw: Raw) -> Raw:
-        """Return a JSON text without nulls and without keys that would be refused for being unknown; mostly the same one."""
-        if not (self.members or self.each):
-            return raw
+
+@define(eq=False)
+class _Preparation:
+    """Brings one JSON text to Go's rules.
+
+    Attributes:
+        forbidden: Unknown keys that the class has refused.
+        converted: The values that pydantic may convert although the class does not ask for it.
+    """
+
+    guard: _Guard
+    forbidden: AbstractSet[object] = frozenset()
+    converted: dict[Path, object] = Factory(dict)
+
+    def text(self, place: Place, raw: Raw, path: Path) -> Raw:
+        """Return the text of one value; mostly the same one."""
         opening = bytes(memoryview(raw)[:1])
-        if opening == b"[" and self.each is not None and (self.each.members or self.each.each):
+        if opening == b"[" and place.each:
             found: Any = _elements(raw)
-            kept: Any = [*map(self.each.prepare, found)]
-        elif opening == b"{":
+            kept: Any = [self.text(place.each, item, (*path, n)) for n, item in enumerate(found)]
+        elif opening == b"{" and (place.each or place.members or place.forbids_unknown):
             found = _members(raw)
-            kept = self._prepare_members(found)
+            kept = self._members(place, found, path)
         else:
+            is_checked = place.exact and len(self.converted) < _MOST_CONVERTED
+            if is_checked and type(value := json.loads(bytes(raw))) not in place.exact:
+                self.converted[path] = value
             return raw
         return raw if kept == found else Raw(msgspec.json.encode(kept))
 
-    def _prepare_members(self, found: Mapping[str, Raw]) -> dict[str, Raw]:
-        kept = dict.fromkeys(self.required, RAW_NULL)
+    def _members(self, place: Place, found: Mapping[str, Raw], path: Path) -> dict[str, Raw]:
+        kept = dict.fromkeys(place.fillers, RAW_NULL)
         for key, value in found.items():
-            if (place := self.members.get(key, self.each)) is not None:
-                if value != RAW_NULL or (place is self.each and place.nullable):
-                    kept[key] = place.prepare(value)
-                continue
-            if (meant := self._alike.pop(fold(key), None)) is not None:
-                warn_of_spelling(*self.attributes[meant], meant, key)
-            if not self.forbids_unknown:
+            member = place.members.get(key, place.each)
+            if member is None:
+                if (meant := place.alike.pop(fold(key), None)) is not None:
+                    warn_of_spelling(*place.attributes[meant], meant, key)
+                self.guard.skip(place, key)
+                kept |= {} if place.forbids_unknown and key in self.forbidden else {key: value}
+            elif value != RAW_NULL:
+                kept[key] = self.text(member, value, (*path, key))
+            elif key in place.members and key not in place.optional:
+                kept[key] = Raw(member.empty) if member.empty and not member.nullable else value
+            elif key not in place.members and member.nullable:
                 kept[key] = value
         return kept
-
-    def locate(self, errors: _Errors, raw: bytes, path: Path) -> Iterator[Problem]:
-        """Yield the problems that errors at or below this place stand for."""
-        if self.is_union and (branches := _by_first_step(errors)):
-            # Each branch has its errors. Meant is one that has taken the value's type, and has found the least.
-            errors = min(branches.values(), key=lambda one: (not any(rest for rest, _ in one), len(one)))
-        here = [detail for rest, detail in errors if not rest]
-        parts: Mapping[Any, bytes] = {}
-        if len(here) < len(errors) and raw[:1] in {b"{", b"["}:
-            parts = fields.object_members(raw) if raw.startswith(b"{") else dict(enumerate(fields.list_elements(raw)))
-        for step, below in _by_first_step(errors).items():
-            place = self.members.get(str(step)) or self.each or _Place(Expected((), ""))
-            if below[0][1]["type"] == "missing" and not below[0][0] and raw.startswith(b"{"):
-                yield place.expected.problem(parts.get(step, b""), (*path, step), MISSING)
-            elif step in parts:
-                yield from place.locate(below, parts[step], (*path, step))
-            else:  # a validator has put it there
-                here.append(below[0][1])
-        if here:
-            yield self.expected.problem(raw if path else b"", path, here[0]["msg"].removeprefix("Value error, "))
-
-
-def _by_first_step(errors: _Errors) -> Mapping[str | int, _Errors]:
-    groups: dict[str | int, list[tuple[Path, Mapping[str, Any]]]] = {}
-    for location, detail in errors:
-        if location:
-            groups.setdefault(location[0], []).append((location[1:], detail))
-    return groups
-
-
-def _branches(hint: Any) -> list[Any]:
-    if get_origin(hint) is Annotated:
-        return _branches(get_args(hint)[0])
-    if get_origin(hint) in {Union, types.UnionType}:
-        return [branch for one in get_args(hint) for branch in _branches(one)]
-    if is_pydantic(hint) and [*hint.model_fields] == ["root"] and any(b.__name__ == "RootModel" for b in hint.__mro__):
-        return _branches(hint.model_fields["root"].annotation)
-    return [hint]
-
-
-def _as_model(cls: Any, config: Any) -> Any:
-    """Return a model in place of a dataclass, which pydantic reads as one: by the configuration of the model around it."""
-    with suppress(Exception):  # pydantic still reads it
-        hints, declared = get_type_hints(cls, include_extras=True), {}
-        for one in dataclasses.fields(cls):
-            without_default = ... if one.default_factory is dataclasses.MISSING else None
-            declared[one.name] = hints[one.name], without_default if one.default is dataclasses.MISSING else one.default
-        create, config = import_module("pydantic").create_model, getattr(cls, "__pydantic_config__", config)
-        return create(cls.__name__, __config__=config, **declared)
-    return cls
-
-
-def _is_nullable(branches: Sequence[Any]) -> bool:
-    return any(one in (None, type(None), Any, object) or None in get_args(one) for one in branches)
-
-
-def _items(hint: Any) -> tuple[Any, ...]:
-    origin = get_origin(hint)
-    if not isinstance(origin, type):
-        return ()
-    return get_args(hint)[1:] if issubclass(origin, Mapping) else get_args(hint)
-
-
-def _keys(model: Any, attribute: str, info: Any) -> Iterator[tuple[str, Any]]:
-    """Yield each key under which pydantic looks for an attribute, with the hint of what is there."""
-    alias = info.validation_alias or info.alias or attribute
-    for choice in getattr(alias, "choices", [alias]):
-        key, *deeper = getattr(choice, "path", [choice])
-        yield key, Any if deeper else info.annotation
-    if model.model_config.get("populate_by_name") or model.model_config.get("validate_by_name"):
-        yield attribute, info.annotation
 
 
 @define(eq=False)
 class Pydantic(Shape):
-    """An object that a pydantic model reads."""
+    """An object that a model or a dataclass of pydantic reads."""
 
-    model: Any
-    place: _Place
+    cls: Any
+    place: Place
+    _validate: Callable[..., Any]
+    _guard: _Guard
 
     @classmethod
-    def of(cls, model: Any) -> Self:
-        """Return the shape of a model.
+    def of(cls, hint: Any) -> Self:
+        """Return the shape of a class, which may have type arguments.
 
         Raises:
             TypeError: One of its hints cannot be resolved.
         """
+        model = get_origin(hint) or hint
         try:
-            model.model_rebuild()
+            if pydantic_schemas.is_model(model):
+                model.model_rebuild()
+            places = Places(hint)
         except Exception as error:  # noqa: BLE001 - pydantic's own, which cannot be imported here
-            names = [name for name, info in model.model_fields.items() if "ForwardRef" in repr(info.annotation)]
+            declared = getattr(model, "model_fields", {})
+            names = [name for name, info in declared.items() if "ForwardRef" in repr(info.annotation)]
             where = ".".join([model.__name__, *names[:1]])
             raise TypeError(f"the type of {where} cannot be resolved: {str(error).splitlines()[0]}") from None
-        return cls(OBJECT, model, _Place.of((model,), model.__name__, {}, {}))
+        below = (
+            (place, key, one) for place in places for key in place.members for one in _with_items(place.members[key])
+        )
+        for name in dict.fromkeys(place.attributes[key] for place, key, one in below if one.is_timedelta):
+            warn_of_timedelta(".".join(name))
+        validate = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
+        return cls(places.root.expected, hint, places.root, validate, _Guard(places.root))
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
-        details: list[Any] = []
         try:
-            text = bytes(self.place.prepare(Raw(raw)))
-            value = self._validate(text, details, strict=True)
-            if any(map(_wants_python_type, details)):
-                details = [detail for detail in details if not _wants_python_type(detail)]
-                value = self._validate(text, details, strict=None)
+            if self._guard.passes(raw):
+                with suppress(ValueError):
+                    return self._validate(raw)
+            value, errors = self._read_closely(raw)
         except (MemoryError, RecursionError):
             raise
         except Exception as error:  # noqa: BLE001 - a bug of a validator
             problems.append(OBJECT.problem(raw if path else b"", path, decode_errors.describe_bug(error)))
             return None
-        if details := details[:MOST_PROBLEMS]:
-            problems += dict.fromkeys(self.place.locate([(detail["loc"], detail) for detail in details], raw, path))
+        located = [(error["loc"], error) for error in errors[:MOST_PROBLEMS]]
+        problems += dict.fromkeys(_locate(self.place, located, raw, path))
         return value
 
-    def _validate(self, text: bytes, details: list[Any], *, strict: bool | None) -> Any:
+    def _read_closely(self, raw: bytes) -> tuple[Any, list[_Error]]:
+        preparation = _Preparation(self._guard)
+        text = bytes(preparation.text(self.place, Raw(raw), ()))
+        value, errors = self._attempt(text)
+        # Not before it has refused them: its validator may rename them, and its union may choose by them.
+        if forbidden := {one["loc"][-1] for one in errors if one["type"] in _FORBIDDEN}:
+            text = bytes(_Preparation(self._guard, forbidden).text(self.place, Raw(raw), ()))
+            value, errors = self._attempt(text)
+        if preparation.converted:  # strict mode tells which of them have reached pydantic's conversions
+            known, refused = {one["loc"] for one in errors}, self._attempt(text, strict=True)[1][:_MOST_CONVERTED]
+            errors += [one for one in refused if one["loc"] not in known and _is_about(one, preparation.converted)]
+            order = {one["loc"]: n for n, one in enumerate(refused)}
+            errors.sort(key=lambda one: order.get(one["loc"], len(order)))
+        return value, errors
+
+    def _attempt(self, text: bytes, *, strict: bool | None = None) -> tuple[Any, list[_Error]]:
         try:
-            return self.model.model_validate_json(text, strict=strict)
+            return self._validate(text, strict=strict), []
         except ValueError as error:
-            details += error.errors()  # type: ignore[attr-defined]  # pydantic turns each ValueError into its own
-            return None
+            return None, error.errors()  # type: ignore[attr-defined]  # pydantic turns each ValueError into its own
 
 
-def _wants_python_type(detail: Mapping[str, Any]) -> bool:
-    """True for an error that JSON cannot avoid: behind a `mode="before"` validator, strict wants a datetime and no text."""
-    kind = detail["type"]
-    strict_only = kind == "is_instance_of" or (kind.endswith("_type") and kind not in _JSON_TYPE_ERRORS)
-    return strict_only and isinstance(detail["input"], str | list | dict)
+def _is_about(error: _Error, values: Mapping[Path, object]) -> bool:
+    """True if an error refuses one of these values as it is in the object. Its location also has the names of branches."""
+    given = error["input"]
+    paths = (path for path, value in values.items() if type(value) is type(given) and value == given)
+    return any(_is_within(path, error["loc"]) for path in paths)
+
+
+def _is_within(path: Path, location: Path) -> bool:
+    steps = iter(location)
+    return all(step in steps for step in path)
+
+
+def _locate(place: Place, errors: _Errors, raw: bytes, path: Path) -> Iterator[Problem]:
+    """Yield the problems that errors at or below a place stand for."""
+    if place.is_union and (branches := _by_first_step(errors)):
+        # Each branch has its errors. Meant is one that has taken the value's type, and has found the least.
+        errors = min(branches.values(), key=lambda one: (not any(rest for rest, _ in one), len(one)))
+    here = [error for rest, error in errors if not rest]
+    parts: Mapping[Any, bytes] = {}
+    if len(here) < len(errors) and raw[:1] in {b"{", b"["}:
+        parts = fields.object_members(raw) if raw.startswith(b"{") else dict(enumerate(fields.list_elements(raw)))
+    for step, below in _by_first_step(errors).items():
+        member = place.members.get(str(step)) or place.each or Place(Expected((), ""))
+        if below[0][1]["type"] == "missing" and not below[0][0] and raw.startswith(b"{"):
+            yield member.expected.problem(parts.get(step, b""), (*path, step), MISSING)
+        elif step in parts:
+            yield from _locate(member, below, parts[step], (*path, step))
+        else:  # a validator has put it there
+            here.append(below[0][1])
+    if here:
+        reason = MISSING if raw == b"null" and isinstance(path[-1], str) else here[0]["msg"]
+        yield place.expected.problem(raw if path else b"", path, reason.removeprefix("Value error, "))
+
+
+def _by_first_step(errors: _Errors) -> Mapping[str | int, _Errors]:
+    groups: dict[str | int, list[tuple[Path, _Error]]] = {}
+    for location, error in errors:
+        if location:
+            groups.setdefault(location[0], []).append((location[1:], error))
+    return groups

@@ -48,7 +48,9 @@ class Quantity(Decimal):
         exponent = number.as_tuple().exponent
         if not isinstance(exponent, int):
             raise ValueError(f"not a quantity: {number}")  # noqa: TRY004 - NaN and infinity have a letter there
-        made = super().__new__(cls, _EXACT.quantize(number, _NANO) if exponent < -9 else number)
+        if not number:
+            number = Decimal(0)  # `0e999999999` would be written out with all its zeros
+        made = super().__new__(cls, _EXACT.quantize(number, _NANO) if number and exponent < -9 else number)
         made._notation = notation
         return made
 
@@ -90,20 +92,22 @@ class Quantity(Decimal):
         return f"Quantity({str(self)!r})"
 
     def __format__(self, specifier: str, /, *_: Any) -> str:
-        as_number = specifier.endswith((*"eEfFgGn%,",))
-        return super().__format__(specifier) if as_number else format(str(self), specifier)
+        if not specifier.endswith((*"eEfFgGn%,",)):
+            return format(str(self), specifier)
+        if specifier.endswith((*"fF%",)):
+            self._require_few_digits()
+        return super().__format__(specifier)
 
-    def __int__(self) -> int:
-        if self and self.adjusted() > _DIGITS:
-            raise OverflowError(f"a quantity of more than {_DIGITS} digits is too large for an integer")
-        return super().__int__()
+    def _require_few_digits(self) -> None:
+        if self.adjusted() > _DIGITS:
+            raise OverflowError(f"a quantity of more than {_DIGITS} digits is too large to be written out")
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self._make, (Decimal(self), self._notation)
 
     @classmethod
     def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return text_schema(cls._from_python)
+        return text_schema(cls, cls._from_python)
 
     @classmethod
     def _from_python(cls, value: object) -> Self:
@@ -148,6 +152,16 @@ def _comparison(compare: Callable[[Decimal, Any], object]) -> Callable[..., obje
     return lambda self, other: compare(self, _number(other) if isinstance(other, float) else other)
 
 
+def _written_out(operation: Callable[..., object]) -> Callable[..., object]:
+    def method(self: Quantity, *arguments: Any) -> object:
+        self._require_few_digits()
+        return operation(self, *arguments)
+
+    return method
+
+
+for _name in ("__int__", "__trunc__", "__floor__", "__ceil__", "__round__", "as_integer_ratio"):
+    setattr(Quantity, _name, _written_out(getattr(Decimal, _name)))
 for _name in ("__lt__", "__le__", "__gt__", "__ge__"):  # as a float, 0.3 is less than 300m
     setattr(Quantity, _name, _comparison(getattr(Decimal, _name)))
 

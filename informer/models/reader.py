@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable, Sequence
+from typing import Any, Generic, TypeVar, get_origin
 
 import msgspec
 
@@ -14,6 +14,7 @@ from informer.core.resource import Resource, built_in_kind
 from informer.models.classes import is_generated
 from informer.models.hints import Shapes
 from informer.models.pydantic_models import Pydantic
+from informer.models.pydantic_schemas import classes_in
 from informer.models.shapes import Class
 
 T = TypeVar("T")
@@ -41,7 +42,9 @@ class Reader(Generic[T]):
     """Reads the objects of one resource into one model. Called as a `decode`, it returns a `ModelledObject`.
 
     Attributes:
+        model: The class.
         name: The model's.
+        resource: That of the objects.
 
     Raises:
         TypeError: The model cannot work; names the attribute.
@@ -52,14 +55,18 @@ class Reader(Generic[T]):
         self._shortcut: Callable[[bytes], T] | None = None
         self._shapes = Shapes(self._forget_shortcut)
         self._shape = shape = self._shapes.of_model(model)
+        self.model: type = get_origin(model) or model
         self.name: str = model.__name__
+        self.resource = resource
+        self._classes = {cls for cls, _ in self._shapes.classes}
+        self._classes.update(*(classes_in(one.cls) for one in self._shapes.of_pydantic.values()))
         if isinstance(shape, Class):
             keys = [member.key for member in shape.members]
             required = [one.key for one in shape.members if one.must_be_there]
         else:
             assert isinstance(shape, Pydantic)
             keys = [*shape.place.members]
-            required = [info.alias or name for name, info in shape.model.model_fields.items() if info.is_required()]
+            required = [str(one.read_at[0][0]) for one in classes_in(shape.cls)[self.model] if one.required]
         if metadata_only and (others := sorted({*required} - {"apiVersion", "kind", "metadata"})):
             raise ValueError(
                 f"{self.name} needs {others[0]}, and with metadata_only=True the objects have only metadata"
@@ -97,10 +104,16 @@ class Reader(Generic[T]):
             raise UnfitError(self.name, problems)
         return instance
 
-    def keys_of(self, cls: type) -> Mapping[str, str] | None:
-        """Return the key of each attribute of a class, as the objects spell it; None if the class is no part of the model."""
-        found = (shape for (one, _), shape in self._shapes.classes.items() if one is cls)
-        return next(({member.declared.name: member.key for member in shape.members} for shape in found), None)
+    def has(self, cls: type) -> bool:
+        """True for a class that is a part of the model."""
+        return cls in self._classes
+
+    def spellings(self, cls: type, attribute: str) -> set[str]:
+        """Return the keys under which objects have had an attribute."""
+        shapes = (shape for (one, _), shape in self._shapes.classes.items() if one is cls) if self.has(cls) else ()
+        return {
+            key for shape in shapes for one in shape.members if one.declared.name == attribute for key in one.spellings
+        }
 
     def _make_shortcut(self) -> Callable[[bytes], T]:
         hint, make = self._shape.mirror({})

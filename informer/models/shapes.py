@@ -11,8 +11,9 @@ import logging
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import lru_cache
-from typing import Annotated, Any, ClassVar, Optional, TypeAlias
+from typing import Annotated, Any, Optional, TypeAlias
 
 import msgspec
 from attrs import Factory, define, field
@@ -22,6 +23,7 @@ from informer.core.problems import Path, Problem
 from informer.models import decode_errors
 from informer.models.classes import Attribute
 from informer.models.expected import MISSING, Expected
+from informer.models.members import fold, nearest_first
 
 _log = logging.getLogger("informer.models")
 
@@ -29,19 +31,17 @@ _log = logging.getLogger("informer.models")
 Mirror: TypeAlias = tuple[Any, Callable[[Any], Any] | None]
 Mirrors: TypeAlias = dict["Shape", Mirror]
 
+_results: ContextVar[dict[tuple[Shape, Path, bytes], tuple[Any, list[Problem]]]] = ContextVar("results of unions")
+
 NULL = b"null"
 RAW_NULL = Raw(NULL)
 _OPENINGS = {b"{": "object", b"[": "array"}
 MOST_PROBLEMS = 100
 """Of one list or map. To name 300,000 bad items would hold the event loop for seconds."""
-_SKIPPED = 64
+MOST_SKIPPED = 64
 """How many unknown keys of one class a mirror learns. An object with others is read without the shortcut."""
-_NAMEABLE = re.compile(r"[ !#-\[\]-~]{1,100}")  # what msgspec takes for the name of a field
-
-
-def fold(name: str) -> str:
-    """Return what is left of a name without case and underscores."""
-    return name.replace("_", "").lower()
+_MOST_SPELLINGS = 4
+NAMEABLE = re.compile(r"[ !#-\[\]-~]{1,100}")  # what msgspec takes for the name of a field
 
 
 @define(eq=False)
@@ -49,7 +49,16 @@ class Shape:
     """What must be at one place of an object."""
 
     expected: Expected
-    nullable: ClassVar[bool] = False
+
+    @property
+    def nullable(self) -> bool:
+        """Null is one of its values."""
+        return False
+
+    @property
+    def empty(self) -> bytes:
+        """The text that null stands for in a list or a map, as in Go."""
+        return b""
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:
         """Return the value of a JSON text. It is void if `problems` has grown."""
@@ -115,7 +124,10 @@ class Nullable(Shape):
     """`X | None`."""
 
     inner: Shape
-    nullable: ClassVar[bool] = True
+
+    @property
+    def nullable(self) -> bool:  # noqa: D102
+        return True
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         return None if raw == NULL else self.inner.read(raw, path, problems)
@@ -139,6 +151,10 @@ class Collection(Shape):
 
     def __attrs_post_init__(self) -> None:
         self._split = msgspec.json.Decoder(self._of(Raw)).decode
+
+    @property
+    def empty(self) -> bytes:  # noqa: D102
+        return b"[]" if self.keys is None else b"{}"
 
     def _of(self, item: Any) -> Any:
         hint: Any = list[item] if self.keys is None else dict[self.keys, item]  # type: ignore[name-defined]
@@ -172,17 +188,57 @@ class Choice(Shape):
 
     branches: Sequence[Shape]
 
+    @property
+    def empty(self) -> bytes:  # noqa: D102
+        return next((branch.empty for branch in self.branches if branch.empty), b"")
+
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        # An object or a list can only be meant for a branch that takes one, and that names the field.
+        meant = [branch for branch in self.branches if _OPENINGS.get(raw[:1]) in branch.expected.types]
+        if len(meant) > 1:
+            value, refused = self._read_once(meant, raw, path)
+        else:
+            value, refused = _first_fit(meant or self.branches, raw, path)
+        problems += refused if meant or not refused else [self.expected.problem(raw, path, refused[0].reason)]
+        return value
+
+    def _read_once(self, branches: Sequence[Shape], raw: bytes, path: Path) -> tuple[Any, list[Problem]]:
+        """Each branch reads the unions below it again. In a class that contains itself, that would double with each level."""
+        results = _results.get({})
+        token = _results.set(results)
+        try:
+            if (self, path, raw) not in results:
+                results[self, path, raw] = _first_fit(branches, raw, path)
+            return results[self, path, raw]
+        finally:
+            _results.reset(token)
+
+
+def _first_fit(branches: Sequence[Shape], raw: bytes, path: Path) -> tuple[Any, list[Problem]]:
+    """Return the value of the first branch that fits, or else the problems of the one that has the fewest."""
+    refusals = []
+    for branch in branches:
         refused: list[Problem] = []
-        for branch in self.branches:
-            if _OPENINGS.get(raw[:1]) in branch.expected.types:  # no other can be meant, and this one names the field
-                return branch.read(raw, path, problems)
-            before = len(refused)
-            value = branch.read(raw, path, refused)
-            if len(refused) == before:
-                return value
-        problems.append(self.expected.problem(raw, path, refused[0].reason))
-        return None
+        value = branch.read(raw, path, refused)
+        if not refused:
+            return value, []
+        refusals.append(refused)
+    return None, min(refusals, key=len)
+
+
+@define(eq=False)
+class Deferred(Shape):
+    """An alias inside itself. `target` is set when its shape is complete."""
+
+    target: Shape | None = None
+
+    @property
+    def nullable(self) -> bool:  # noqa: D102
+        return self.target is not None and self.target.nullable
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        assert self.target is not None
+        return self.target.read(raw, path, problems)
 
 
 @define(eq=False)
@@ -209,14 +265,14 @@ class Member:
     """One attribute of a class, with its shape.
 
     Attributes:
-        key: Its name in JSON. That of a loose attribute is a guess until an object has had it.
-        seen: An object has had it.
+        key: The key that the mirror expects. What an object is read to does not depend on it.
+        spellings: The first few keys under which objects have had it.
     """
 
     declared: Attribute
     shape: Shape
     key: str
-    seen: bool = False
+    spellings: set[str] = Factory(set)
 
     @property
     def argument(self) -> str:
@@ -257,6 +313,8 @@ class Class(Shape):
         keys = self._keys(found)
         for member in self.members:
             text, place = bytes(found.get(keys[member], b"")), (*path, keys[member])
+            if text == NULL and member.must_be_there:
+                text = member.shape.empty or text
             if text not in {b"", NULL}:
                 given[member.argument] = member.shape.read(text, place, problems)
             elif member.must_be_there:
@@ -282,27 +340,30 @@ class Class(Shape):
 
     def _keys(self, found: Mapping[str, Raw]) -> dict[Member, str]:
         """Return the key of each member in one object, and learn from the others."""
-        # The declared spelling wins, whatever earlier objects had.
-        keys = {one: one.declared.key if one.declared.key in found else one.key for one in self.members}
+        keys = {one: one.declared.key for one in self.members}
         if self.on_learned is None:
             return keys
+        others: dict[Member, list[str]] = {}
         for key in sorted(found.keys() - self._skipped - {*keys.values()}):
             alike = [member for member in self.members if fold(key) in {fold(member.key), fold(member.argument)}]
             if loose := [member for member in alike if member.declared.loose]:
                 for member in loose:
-                    if bytes(found.get(keys[member], NULL)) == NULL:
-                        keys[member] = key
+                    others.setdefault(member, []).append(key)
                 continue
             if alike and alike[0].argument not in self._warned:
                 self._warned.add(alike[0].argument)
                 warn_of_spelling(self.name, alike[0].argument, alike[0].key, key)
-            if len(self._skipped) < _SKIPPED and _NAMEABLE.fullmatch(key):
+            if len(self._skipped) < MOST_SKIPPED and NAMEABLE.fullmatch(key):
                 self._skipped.add(key)
                 self.on_learned()
+        for member, spellings in others.items():
+            present = [key for key in (keys[member], *nearest_first(keys[member], spellings)) if key in found]
+            keys[member] = next((key for key in present if found[key] != RAW_NULL), present[0])
         for member, key in keys.items():
-            if key in found and not member.seen:
-                member.seen = True
-                if key != member.key and _NAMEABLE.fullmatch(key) and all(key != one.key for one in self.members):
+            if key in found and key not in member.spellings and len(member.spellings) < _MOST_SPELLINGS:
+                is_usual = key == member.declared.key or not member.spellings
+                member.spellings.add(key)
+                if is_usual and NAMEABLE.fullmatch(key) and all(key != one.key for one in self.members):
                     member.key = key
                     self.on_learned()
         return keys
@@ -329,7 +390,7 @@ class Class(Shape):
             return done[self]
         done[self] = super().mirror(done)  # for a class that contains itself
         keys = [*(member.key for member in self.members), *self._skipped]
-        if not all(map(_NAMEABLE.fullmatch, keys)):
+        if not all(map(NAMEABLE.fullmatch, keys)):
             return done[self]
         shapes = [one.shape.inner if isinstance(one.shape, Nullable) else one.shape for one in self.members]
         mirrors = [shape.mirror(done) for shape in shapes]
@@ -352,6 +413,9 @@ class Class(Shape):
             names[f"make{n}"] = make
             present = f"(value := mirror.f{n}) is not None{' and value != NULL' if hint is Raw else ''}"
             lines.append(f"if {present}: given[{member.argument!r}] = {f'make{n}(value)' if make else 'value'}")
+            if member.declared.loose and member.key not in member.spellings:
+                names[f"seen{n}"] = member.spellings.add
+                lines[-1] += f"; seen{n}({member.key!r})"
             if member.must_be_there:
                 lines.append("else: raise ValueError")
         exec("\n    ".join([*lines, "return construct(**given)"]), names)  # noqa: S102 - no text of an object is in it

@@ -7,6 +7,7 @@ import enum
 import importlib
 import json
 import logging
+import typing
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -230,8 +231,6 @@ def test_what_attrs_offers() -> None:
         (list[dict[str, Opaque | None]], "Opaque is no model"),
         (Callable[[], int], "Callable is no model"),
         ("Nowhere", "name 'Nowhere' is not defined"),
-        (Tree | Cat, "nothing tells the classes"),
-        (list[int] | list[Cat], "only one kind of list"),
         (tuple[Cat, int], "Cat stands in a tuple"),
         (dict[Cat, int], "Cat stands in"),
         (set[list[int]], "cannot be hashed"),
@@ -543,3 +542,119 @@ def test_classes_of_the_clients(package: str) -> None:
     assert named(client.V1Pod, bad) == [("spec.containers[0].ports[0].containerPort", '"80"')]
     schema = read(client.V1JSONSchemaProps, {"not": {"$ref": "a", "properties": {"b": {"type": "string"}}}})
     assert schema.to_dict(serialize=True)["not"]["properties"]["b"]["type"] == "string"
+
+
+@each_library
+def test_null_for_a_list(library: str) -> None:
+    """When the server says null for a list or a map, it should be empty; one that is left out should still be missing."""
+    model = make(library, endpoints=(list[Cat], REQUIRED), labels=(dict[str, str], REQUIRED))
+    found = read(model, {"endpoints": None, "labels": None})
+    assert (found.endpoints, found.labels) == ([], {})
+    assert named(model, {"labels": {}}) == [("endpoints", "")]
+
+
+# ---------------------------------------------------------------------- what a class asks for
+
+
+def test_pydantic_by_name() -> None:
+    """When a model takes names beside aliases, it should be read although it contains itself or has an optional attribute."""
+    pydantic = pytest.importorskip("pydantic")
+
+    class Node(pydantic.BaseModel, populate_by_name=True):
+        note: str | None
+        children: list[Node] = []  # noqa: RUF012
+        next_node: Node | None = pydantic.Field(None, alias="nextNode")
+
+    found = read(Node, {"children": [{"children": None}], "next_node": {"note": "a"}})
+    assert found == Node(note=None, children=[Node(note=None)], next_node=Node(note="a"))
+
+
+def test_conversions_that_pydantic_is_asked_for() -> None:
+    """When a class asks for a conversion, it should get it there, and nowhere else."""
+    pydantic = pytest.importorskip("pydantic")
+
+    class Spec(pydantic.BaseModel, extra="forbid"):
+        host: str = ""
+        port: int = 0
+        size: int = pydantic.Field(0, strict=False)
+        wait: timedelta = timedelta()
+        count: int | Literal["auto"] = 0
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def _split(cls, value: Any) -> Any:
+            host, port = value.pop("address").split(":")
+            return value | {"host": host, "port": port}
+
+    value = {"address": "a:80", "size": "5", "wait": 600, "count": "auto", "newer": 1}
+    assert read(Spec, value) == Spec.model_validate({key: one for key, one in value.items() if key != "newer"})
+    assert named(Spec, value | {"count": "5"}) == [("count", '"5"')]
+    assert named(Spec, value | {"wait": "1"}) == [("wait", '"1"')]
+
+
+def test_converters_that_ask_for_nothing() -> None:
+    """When a converter only wraps a list, bad items and texts should still be refused."""
+
+    @attrs.frozen
+    class Spec:
+        sizes: tuple[int, ...] | None = attrs.field(converter=attrs.converters.optional(tuple))
+        data: bytes = attrs.field(converter=lambda data: data.strip(), default=b"")
+
+    assert read(Spec, {"sizes": [1], "data": "YSA="}) == Spec([1], b"a")
+    assert named(Spec, {"sizes": [1, "2"]}) == [("sizes[1]", '"2"')]
+    assert named(Spec, {"sizes": "12"}) == [("sizes", '"12"')]
+
+
+def test_a_dataclass_of_pydantic_without_aliases() -> None:
+    """When it names no keys, it should find them as any dataclass does."""
+    pydantic = pytest.importorskip("pydantic")
+
+    @pydantic.dataclasses.dataclass
+    class Status:
+        pod_ip: str
+        wait: timedelta
+
+    assert read(Status, {"podIP": "1", "wait": "1m"}) == Status("1", timedelta(minutes=1))
+
+
+def test_a_union_without_a_tag() -> None:
+    """When no Literal tells the branches of a union apart, the first that fits should be taken, and the nearest say what is wrong."""
+    git = make("attrs", url=(str, REQUIRED), depth=(int, 1))
+    bucket = make("attrs", name=(str, REQUIRED), zone=(str, REQUIRED))
+    model = make("attrs", it=(bucket | git | list[int] | list[git], REQUIRED))
+    assert read(model, {"it": {"url": "u"}}).it == git(url="u")
+    assert read(model, {"it": {"url": "u", "name": "n", "zone": "z"}}).it == bucket(name="n", zone="z")
+    assert read(model, {"it": [{"url": "u"}]}).it == [git(url="u")]
+    assert named(model, {"it": {"url": "u", "depth": "1"}}) == [("it.depth", '"1"')]
+
+
+@attrs.frozen
+class All:
+    inner: All | Either | None
+    every: bool
+
+
+@attrs.frozen
+class Either:
+    inner: All | Either | None
+    either: bool
+
+
+def test_unions_inside_each_other() -> None:
+    """When the last branch fits at each of many levels, the object should be read without trying every combination."""
+    value, expected = None, None
+    for _ in range(40):
+        value, expected = {"inner": value, "either": True}, Either(expected, either=True)
+    assert read(Either, value) == expected
+
+
+def test_self_and_aliases() -> None:
+    """When a hint is `Self`, or an alias that is generic or recursive, it should be read."""
+    alias = getattr(typing, "TypeAliasType", None) or pytest.importorskip("typing_extensions").TypeAliasType
+    pair, nested = alias("Pair", dict[str, S], type_params=(S,)), alias("Nested", typing.Union[int, list["Nested"]])  # noqa: F821, UP007
+    model = make("dataclass", parent=(typing.Self | None, None), pair=(pair[Cat], REQUIRED), nested=(nested, 0))
+    found = read(model, {"parent": {"pair": {"a": {"type": "cat"}}}, "pair": {}, "nested": [1, [[2]]]})
+    assert found == model(parent=model(pair={"a": Cat("cat")}), pair={}, nested=[1, [[2]]])
+    assert named(model, {"pair": {}, "nested": [["1"]]}) == [("nested[0][0]", '"1"')]
+    with pytest.raises(TypeError, match="Loop stands for itself"):
+        Reader(make("attrs", it=(alias("Loop", typing.Union[int, "Loop"]), 0)), THINGS)  # noqa: F821

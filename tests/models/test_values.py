@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import math
 import pickle
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -120,8 +121,11 @@ def test_a_huge_quantity() -> None:
     huge = Quantity("1e2000000001")
     assert huge + 1 > huge > Quantity("1Ei") > Quantity("1e-2000000000") == Quantity("1n")
     assert str(huge) == "1e2000000001"
-    with pytest.raises(OverflowError):
-        int(huge)
+    for written_out in (int, round, math.ceil, math.floor, math.trunc, Fraction, "{:.1f}".format, "{:%}".format):
+        with pytest.raises(OverflowError, match="more than 1000 digits"):
+            written_out(huge / Quantity("1Gi"))
+    assert (f"{huge:.1e}", f"{Quantity('0e2000000001'):f}") == ("1.0e+2000000001", "0")
+    assert (math.ceil(Quantity("1500m")), round(Quantity("1250m"), 1)) == (2, Decimal("1.2"))
 
 
 @each_library

@@ -7,7 +7,7 @@ import importlib
 import json
 import random
 from collections import Counter
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Literal
@@ -265,3 +265,78 @@ async def test_writing_what_was_read(core: Cluster, library: str) -> None:
         await running
     assert [owner.name for owner in child.metadata.owner_references] == ["it"]
     assert (await core.get(widgets, "child", namespace=namespace))["spec"] == given
+
+
+async def rewritten(core: Cluster, resource: Resource, model: type, namespace: str, act: Any) -> dict[str, Any]:
+    """The object `it` after a function has run for it once."""
+    done = asyncio.get_running_loop().create_future()
+
+    async def reconcile(instance: Any, context: Context) -> None:
+        if context.object.name == "it" and not done.done():
+            try:
+                done.set_result(await act(instance, context))
+            except Exception as error:
+                done.set_exception(error)
+
+    options = InformerOptions(registry=CollectorRegistry())
+    async with Manager("typed", api=core.client, leader_election=False, port=None, options=options) as manager:
+        manager.controller(manager.factory.informer(resource, namespace=namespace, model=model), reconcile)
+        running = asyncio.create_task(manager.run())
+        try:
+            await asyncio.wait_for(done, GIVE_UP_SECONDS)
+        finally:
+            await manager.stop()
+            await running
+    return await core.get(resource, "it", namespace=namespace)
+
+
+@attrs.define
+class LeaseSpec:
+    acquire_time: datetime
+    renew_time: datetime | None = None
+
+
+@attrs.define
+class Lease:
+    metadata: Metadata
+    spec: LeaseSpec
+
+
+@pytest.mark.parametrize("call", ["patch", "apply"])
+@pytest.mark.parametrize("own_class", [False, True])
+async def test_read_change_and_write_back(core: Cluster, call: str, own_class: bool) -> None:
+    """When a Lease with an owner is read, gets a time on a whole second and is written back, only that should change."""
+    leases, namespace = Resource.parse("leases.v1.coordination.k8s.io"), await core.namespace()
+    parent = await core.create(Resource.parse("configmaps.v1"), {"metadata": {"name": "it", "namespace": namespace}})
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "it", "uid": parent["metadata"]["uid"]}
+    metadata = {"name": "it", "namespace": namespace, "ownerReferences": [owner | {"blockOwnerDeletion": True}]}
+    spec = {"acquireTime": "2030-01-02T03:04:05.000000Z", "holderIdentity": "me"}
+    await core.create(leases, {"metadata": metadata, "spec": spec})
+
+    async def act(lease: Any, context: Context) -> None:
+        lease.spec.renew_time = datetime(2031, 1, 1, tzinfo=UTC)
+        await getattr(context, call)(*[leases] * (call == "apply"), lease)
+
+    model = Lease if own_class else importlib.import_module(f"{core.package}.client").V1Lease
+    found = await rewritten(core, leases, model, namespace, act)
+    assert found["spec"] == spec | {"renewTime": "2031-01-01T00:00:00.000000Z"}
+    assert found["metadata"]["ownerReferences"] == metadata["ownerReferences"]
+
+
+@attrs.define
+class Secret:
+    metadata: Metadata
+    data: dict[str, bytes] = attrs.Factory(dict)
+
+
+@pytest.mark.one_client
+async def test_a_secret(core: Cluster) -> None:
+    """When the data of a Secret are declared as bytes, they should be decoded once and encoded once."""
+    secrets, namespace = Resource.parse("secrets.v1"), await core.namespace()
+    await core.create(secrets, {"metadata": {"name": "it", "namespace": namespace}, "stringData": {"a": "abc"}})
+
+    async def act(secret: Secret, context: Context) -> None:
+        secret.data["b"] = secret.data["a"].upper()
+        await context.patch(secret)
+
+    assert (await rewritten(core, secrets, Secret, namespace, act))["data"] == {"a": "YWJj", "b": "QUJD"}

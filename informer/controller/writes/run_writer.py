@@ -9,9 +9,11 @@ from typing import Any, TypeVar
 
 from attrs import Factory, define, field, frozen
 
+from informer.cache.reflector_state import is_older
 from informer.codec import raw_json
 from informer.controller.failures import is_gone
-from informer.controller.writes.encoder import Body, plain_copy
+from informer.controller.writes.body import BodyMaker, OwnModel, Target
+from informer.controller.writes.encoder import Body
 from informer.controller.writes.history import History, Record
 from informer.controller.writes.known import Known
 from informer.controller.writes.quarrel import Quarrel
@@ -56,6 +58,7 @@ class RunWriter:
         key: The key of the run.
         history: The memory of earlier runs for that key.
         own: None for a run without an object.
+        instance: The instance of the model that the author's function has got.
         known: The states of objects that the run knows.
         writes: The finished writes, oldest first.
         under_way: The calls that have not ended.
@@ -66,6 +69,7 @@ class RunWriter:
     key: str
     history: History
     own: Own | None = None
+    instance: Any = field(default=None, init=False)
     known: Known = field(init=False)
     writes: list[Write] = Factory(list)
     under_way: set[asyncio.Task[Any]] = Factory(set)
@@ -109,20 +113,35 @@ class RunWriter:
 
     # ------------------------------------------------------------------ calls
 
-    def plain(self, resource: Resource, body: Body, *, applies: bool = False) -> dict[str, Any]:
-        """Return an author's values as JSON's; see `plain_copy`. A copy, since it is sent later and may be a shared template."""
+    def plain(self, resource: Resource, body: Body, *, key: str = "", applies: bool = False) -> dict[str, Any]:
+        """Return an author's values as JSON's. A copy, since it is sent later and may be a shared template.
 
-        def warn(text: str, same_as: object) -> None:
-            self.writer.warn_once(f"in a write to {resource}, {text}", (resource, same_as))
+        A patch is for the object with `key`, by default the run's. An apply names its object itself.
+        """
 
-        return plain_copy(body, self.writer.api, applies=applies, keys_of=self._keys_of, warn=warn)
+        def target(metadata: Mapping[str, Any]) -> Target:
+            if not applies:
+                return self._target(resource, key or self.key)
+            name, namespace = metadata.get("name"), metadata.get("namespace") or ""
+            return self._target(resource, self.key_of(resource, name, namespace)) if name else Target(None)
 
-    def _keys_of(self, cls: type) -> Mapping[str, str] | None:
-        """A class is written as a model if it is a part of one, or if the controller has one."""
-        own = self.own.reader if self.own else None
-        readers = (own, *(informer.reader for informer in self.writer.informers()))
-        found = (keys for reader in readers if reader and (keys := reader.keys_of(cls)) is not None)
-        return next(found, None if own is None else {})
+        own = None
+        if self.own:
+            seen = self.known.last_seen(self.own.resource, self.key)
+            whole = seen if isinstance(seen, KubeObject) else None
+            own = OwnModel(self.own.resource, whole, self.own.reader, self.instance)
+        return BodyMaker(self.writer, own, resource, applies, target).plain(body)
+
+    def _target(self, resource: Resource, key: str) -> Target:
+        """Return the state that an author's instances stem from: of the run's own object, not a newer one from a cache."""
+        found = self.known.last_seen(resource, key)
+        last = next((one for one in reversed(self.writes) if (one.resource, one.key) == (resource, key)), None)
+        if not self.is_own(resource, key):
+            found = self.known.find(resource, key) or self.writer.find(resource, key)
+        if not isinstance(found, KubeObject):
+            return Target(None)
+        has_last_write = last is None or not is_older(found.resource_version, last.version)
+        return Target(found, has_last_write and self.known.current(resource, key) is not None)
 
     async def perform(
         self,

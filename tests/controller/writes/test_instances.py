@@ -1,0 +1,347 @@
+"""Instances of a model in a write: nothing changes that their author has not set."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import logging
+from datetime import UTC, datetime, timedelta
+from ipaddress import IPv4Address
+from typing import Annotated, Any, Literal
+
+import attrs
+import msgspec
+import pytest
+from prometheus_client import CollectorRegistry
+
+from informer import InformerOptions, Metadata
+from informer.controller import Manager
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, website, writes
+from tests.models.reading import REQUIRED, each_library, make
+
+OWNER = {"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "1", "blockOwnerDeletion": True}
+KEPT = {"finalizers": ["a.test/f"], "annotations": {"a": "b"}, "ownerReferences": [OWNER]}
+WEB = {"name": "web", "image": "web:1", "args": ["--serve"]}
+PROXY = {"name": "proxy", "image": "proxy:1", "args": ["--proxy"]}
+
+
+@pytest.fixture
+def pydantic() -> Any:
+    return pytest.importorskip("pydantic")
+
+
+async def run(server, model, act, name="a") -> dict[str, Any]:
+    """The website after a function has run for it once, in a controller with that model."""
+    done = asyncio.get_running_loop().create_future()
+
+    async def reconcile(site, context):
+        if context.object.name == name and not done.done():
+            try:
+                await act(site, context)
+                done.set_result(None)
+            except Exception as error:
+                done.set_exception(error)
+
+    options = InformerOptions(registry=CollectorRegistry())
+    settings = {"leader_election": False, "port": None, "handle_signals": False, "options": options}
+    async with server.api_client() as api, Manager("websites", api=api, **settings) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, model=model), reconcile)
+        running = asyncio.create_task(manager.run())
+        try:
+            await asyncio.wait_for(done, 60)
+        finally:
+            await manager.stop()
+            await running
+    return server.get(WEBSITES, name, namespace="shop")
+
+
+def create(server, spec: dict[str, Any], **metadata: Any) -> None:
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", **metadata}, "spec": spec})
+
+
+def replaced(instance: Any, **changes: Any) -> Any:
+    if hasattr(instance, "model_copy"):
+        return instance.model_copy(update=changes)
+    if isinstance(instance, msgspec.Struct):
+        return msgspec.structs.replace(instance, **changes)
+    return (attrs.evolve if attrs.has(type(instance)) else dataclasses.replace)(instance, **changes)
+
+
+def warnings(caplog) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+
+
+def whole(library: str, **more: Any) -> tuple[type, type]:
+    """A model with a class of its own for the metadata."""
+    nothing = (dict[str, str] | None, None)
+    lists = {"finalizers": (tuple[str, ...], ()), "owner_references": (list[dict[str, Any]] | None, None)}
+    meta = make(library, "Meta", labels=nothing, annotations=nothing, **lists, **more)
+    return make(library, metadata=(meta, REQUIRED), spec=(dict[str, Any] | None, None)), meta
+
+
+# ---------------------------------------------------------------------- None and defaults
+
+
+@each_library
+@pytest.mark.parametrize("typed", [True, False])
+async def test_a_patch_of_one_label(server, library, typed):
+    """When a new instance sets one label, its defaults should remove nothing."""
+    create(server, {"size": 1}, **KEPT)
+    model, meta = whole(library)
+
+    async def act(_, context):
+        await context.patch(model(metadata=meta(labels={"new": "1"})))
+
+    await (run(server, model, act) if typed else once(server, act))
+    (found,) = server.objects(WEBSITES)
+    assert found["metadata"].items() >= (KEPT | {"labels": {"new": "1"}}).items()
+    assert found["spec"] == {"size": 1}
+
+
+@pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
+@pytest.mark.parametrize("in_place", [True, False])
+async def test_removing_from_what_was_read(server, library, in_place):
+    """When the instance was read, emptying its finalizers or its spec should remove them."""
+    create(server, {"size": 1}, **KEPT)
+
+    async def act(site, context):
+        if in_place:
+            site.metadata.finalizers, site.spec = (), None
+        await context.patch(
+            site if in_place else replaced(site, metadata=replaced(site.metadata, finalizers=()), spec=None)
+        )
+
+    found = await run(server, whole(library, **({} if in_place else {"uid": (str, "")}))[0], act)
+    assert (found["metadata"].get("finalizers", []), found.get("spec")) == ([], None)
+    assert found["metadata"]["annotations"] == {"a": "b"}
+
+
+async def test_what_pydantic_knows_to_be_set(server, pydantic):
+    """When a status sets a value and a None, only those should be written, and a default that was changed in place."""
+
+    class Status(pydantic.BaseModel):
+        phase: str | None = None
+        error: str | None = None
+        since: str | None = None
+        ready: int = 0
+        zones: list[str] = []  # noqa: RUF012
+        type: Literal["site"] = "site"
+
+    server.create(WEBSITES, website())
+    server.patch(WEBSITES, "a", {"status": {"error": "old", "since": "then", "ready": 3}}, namespace="shop")
+    status = Status(phase="Ready", error=None)
+    status.zones.append("a")
+    await once(server, lambda _, context: context.patch_status(status))
+    expected = {"phase": "Ready", "since": "then", "ready": 3, "zones": ["a"], "type": "site"}
+    assert server.objects(WEBSITES)[0]["status"] == expected
+
+
+@each_library
+async def test_the_first_status(server, library):
+    """When there is no status yet, a new instance should be written with its defaults."""
+    server.create(WEBSITES, website())
+    status = make(library, phase=(str, "Pending"), error=(str | None, None))
+    found = await run(server, make(library, status=(status | None, None)), lambda _, c: c.patch_status(status()))
+    assert found["status"] == {"phase": "Pending"}
+
+
+@each_library
+async def test_another_writer_meanwhile(server, library):
+    """When another writer changes a field during the run, a patch of the spec that was read should leave that."""
+    create(server, {"size": 1, "image": "old"})
+    spec = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None), paused=(bool, False))
+
+    async def act(site, context):
+        server.patch(WEBSITES, "a", {"spec": {"size": 2, "zone": "z"}}, namespace="shop")
+        await asyncio.sleep(1)
+        await context.patch({"spec": replaced(site.spec, image="new")})
+
+    found = await run(server, make(library, spec=(spec, REQUIRED)), act)
+    assert found["spec"] == {"size": 2, "zone": "z", "image": "new"}
+
+
+@pytest.mark.parametrize("other_client", [False, "just now", "later"])
+async def test_there_and_back(server, other_client):
+    """When a run changes a value and then writes what it had read, the last write should count."""
+    create(server, {"size": 1})
+
+    async def act(site, context):
+        if other_client:
+            context.wrote(WEBSITES, server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"))
+            await asyncio.sleep(other_client == "later")
+        else:
+            await context.patch({"spec": {"size": 2}})
+        await context.patch({"spec": site.spec})
+
+    found = await run(server, make("attrs", spec=(make("attrs", size=(int, 0)), REQUIRED)), act)
+    assert found["spec"] == {"size": 1}
+
+
+# ---------------------------------------------------------------------- pydantic's JSON
+
+
+@pytest.mark.parametrize("call", ["patch", "apply"])
+async def test_what_pydantic_writes(server, pydantic, call, caplog):
+    """When a class has its own JSON form, that should be stored, and a secret as what it is."""
+
+    class Spec(pydantic.BaseModel):
+        key: pydantic.Base64Bytes
+        wait: Annotated[timedelta, pydantic.PlainSerializer(lambda value: value.seconds, when_used="json")]
+        address: IPv4Address
+        passwords: dict[str, pydantic.SecretStr]
+        text: bytes
+        node_name: str = pydantic.Field(validation_alias="nodeName")
+        zone: str = pydantic.Field(validation_alias=pydantic.AliasPath("where", "zone"))
+
+    given = {"key": "YWJj", "wait": 600, "address": "10.0.0.1", "passwords": {"a": "secret"}, "nodeName": "n"}
+    given["where"] = {"zone": "z"}
+    body = {"metadata": {"name": "a"}, "spec": Spec(**given, text=b"abc")}
+    create(server, {})
+    await once(server, lambda _, context: getattr(context, call)(*[WEBSITES] * (call == "apply"), body))
+    assert server.objects(WEBSITES)[0]["spec"] == given | {"text": "YWJj"}
+    assert warnings(caplog) == []
+
+
+async def test_binary_data_in_pydantic(server, pydantic):
+    """When a class that is only written has bytes that are no text, they should be base64."""
+    model = pydantic.create_model("Spec", data=(dict[str, bytes], ...), key=(pydantic.Base64Bytes, ...))
+    create(server, {})
+    await once(server, lambda _, context: context.patch({"spec": model(data={"a": b"\xff"}, key="YWJj")}))
+    assert server.objects(WEBSITES)[0]["spec"] == {"data": {"a": "/w=="}, "key": "YWJj"}
+
+
+async def test_a_secret_that_stays_hidden(server, pydantic):
+    """When a serializer turns a secret into stars, the write should be refused."""
+
+    class Spec(pydantic.BaseModel):
+        password: Annotated[pydantic.SecretStr, pydantic.PlainSerializer(lambda one: f"admin:{one}", when_used="json")]
+
+    create(server, {})
+    with pytest.raises(TypeError, match="Spec writes a secret as stars"):
+        await once(server, lambda _, context: context.patch({"spec": Spec(password="secret")}))
+    assert writes(server) == []
+
+
+# ---------------------------------------------------------------------- what the model does not declare
+
+
+def with_containers(library: str, **declared: Any) -> tuple[type, type]:
+    container = make(library, "Container", image=(str, REQUIRED), **declared)
+    return make(library, spec=(make(library, containers=(list[container], REQUIRED)), REQUIRED)), container
+
+
+@each_library
+@pytest.mark.parametrize("call", ["patch", "apply"])
+async def test_items_keep_what_is_not_declared(server, library, call, caplog):
+    """When items of a list are changed, moved and added, each should keep the fields that the model lacks."""
+    create(server, {"containers": [WEB, PROXY]})
+    model, container = with_containers(library, name=(str, REQUIRED), pull=(str | None, None))
+
+    async def act(site, context):
+        web, proxy = site.spec.containers
+        spec = replaced(site.spec, containers=[container(name="new", image="1"), proxy, replaced(web, image="web:2")])
+        await getattr(context, call)(*[WEBSITES] * (call == "apply"), {"metadata": {"name": "a"}, "spec": spec})
+
+    found = await run(server, model, act)
+    assert found["spec"]["containers"] == [{"name": "new", "image": "1"}, PROXY, WEB | {"image": "web:2"}]
+    assert warnings(caplog) == []
+
+
+async def test_a_patch_of_another_object(server):
+    """When the instance of another object is changed and patched, its items should keep their own fields."""
+    create(server, {"containers": [WEB]})
+    server.create(WEBSITES, website("b", containers=[PROXY]))
+    model, container = with_containers("attrs", name=(str, REQUIRED))
+    patch = {"spec": {"containers": [container(name="proxy", image="proxy:2")]}}
+    await run(server, model, lambda _, context: context.patch_object(WEBSITES, "b", patch))
+    assert server.get(WEBSITES, "b", namespace="shop")["spec"]["containers"] == [PROXY | {"image": "proxy:2"}]
+
+
+async def test_items_that_the_class_sorts(server):
+    """When a class sorts a list, no item should get the fields of another."""
+    create(server, {"containers": [WEB, PROXY]})
+    container = make("attrs", image=(str, REQUIRED))
+    spec = attrs.make_class("Spec", {"containers": attrs.field(converter=lambda all_: sorted(all_, key=repr))})
+    spec.__annotations__ = {"containers": list[container]}
+
+    async def act(site, context):
+        site.spec.containers[1].image = "web:2"
+        await context.patch({"spec": site.spec})
+
+    found = await run(server, make("attrs", spec=(spec, REQUIRED)), act)
+    assert found["spec"]["containers"] == [PROXY, WEB | {"image": "web:2"}]
+
+
+async def test_an_item_in_place_of_another(server, caplog):
+    """When an item gets another name, it should be a new one, and a warning should name what the old one had."""
+    create(server, {"containers": [WEB]})
+
+    async def act(site, context):
+        site.spec.containers[0].name = "other"
+        await context.patch(site)
+
+    found = await run(server, with_containers("attrs", name=(str, REQUIRED))[0], act)
+    assert found["spec"]["containers"] == [{"name": "other", "image": "web:1"}]
+    (text,) = warnings(caplog)
+    assert "spec.containers has a new item in place of one with args" in text
+
+
+async def test_a_dict_replaces_an_item(server):
+    """When a list of dicts is patched, it should be exactly that afterwards."""
+    create(server, {"containers": [WEB]})
+    patch = {"metadata": Metadata(labels={"a": "b"}), "spec": {"containers": [{"name": "web", "image": "web:1"}]}}
+    found = await run(server, with_containers("attrs")[0], lambda _, context: context.patch(patch))
+    assert found["spec"] == patch["spec"]
+
+
+async def test_the_owners_of_another_object(server):
+    """When the owner references of a `Metadata` are passed on, they should be complete."""
+    create(server, {}, ownerReferences=[OWNER])
+
+    async def act(site, context):
+        metadata = Metadata(name="c", owner_references=site.metadata.owner_references)
+        await context.apply(CONFIG_MAPS, {"metadata": metadata})
+
+    await run(server, make("attrs", metadata=(Metadata, REQUIRED)), act)
+    assert server.objects(CONFIG_MAPS)[0]["metadata"]["ownerReferences"] == [OWNER | {"controller": False}]
+
+
+async def test_a_time_with_six_digits(server):
+    """When a time had the six digits of a MicroTime, a new one on a whole second should have them too."""
+    create(server, {"at": "2030-01-02T03:04:05.000001Z"})
+    spec = make("attrs", at=(datetime, REQUIRED))
+    patch = {"spec": spec(at=datetime(2031, 1, 1, tzinfo=UTC))}
+    found = await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.patch(patch))
+    assert found["spec"] == {"at": "2031-01-01T00:00:00.000000+00:00"}
+
+
+# ---------------------------------------------------------------------- spelling
+
+
+@pytest.mark.parametrize(
+    ("had", "stored", "is_guess"),
+    [
+        ({"maxReplicas": 1}, "maxReplicas", False),
+        ({"max_replicas": 1}, "max_replicas", False),
+        ({}, "maxReplicas", True),
+    ],
+)
+async def test_one_object_decides_for_no_other(server, had, stored, is_guess, caplog):
+    """When another object spells a key in its own way, this one should keep its spelling, or get the usual as a guess."""
+    server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
+    create(server, had)
+    spec = make("dataclass", "Spec", max_replicas=(int, 0))
+    model = make("dataclass", spec=(spec, REQUIRED))
+    found = await run(server, model, lambda _, context: context.patch({"spec": spec(max_replicas=2)}))
+    assert found["spec"] == {stored: 2}
+    guess = "spec.maxReplicas is a guess at the key of Spec.max_replicas, and other objects have 'MaxReplicas'"
+    assert [guess in text for text in warnings(caplog)] == [True] * is_guess
+
+
+async def test_a_key_that_no_object_has(server, caplog):
+    """When no object shows the key of an attribute, the log should say that it is guessed."""
+    create(server, {})
+    spec = make("dataclass", "Postgres", pg_hba=(str, ""))
+    with caplog.at_level(logging.INFO, "informer.models"):
+        await run(server, make("dataclass", spec=(spec, REQUIRED)), lambda _, c: c.patch({"spec": spec(pg_hba="a")}))
+    assert "Postgres.pg_hba is written as 'pgHba', which is a guess" in caplog.text
