@@ -431,6 +431,17 @@ async def _(names: dict[str, Any]) -> None:
         assert [entry.name for entry in pools.lister.withheld()] == ["bad"]
 
 
+@scenario("howto/typed: secrets")
+async def _(names: dict[str, Any]) -> None:
+    resource = Resource.parse("secrets.v1")
+    async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(resource, {"metadata": {"name": "db", "namespace": "shop"}, "data": {"password": "YWJj"}})
+        secrets = names["secrets"](factory)
+        await factory.wait_for_sync(timeout=10)
+        assert secrets.lister["shop/db"].data["password"].decode() == "abc"
+        assert "abc" not in repr(secrets.lister["shop/db"])
+
+
 async def for_a_while(coroutine: Any) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(10):
