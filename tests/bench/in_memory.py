@@ -1,12 +1,9 @@
-"""What an informer of a factory costs without a network. It uses only released names, so it runs on earlier releases too."""
+"""What an informer of a factory keeps, measured without a network."""
 
 from __future__ import annotations
 
 import asyncio
 import gc
-import json
-import sys
-import time
 import tracemalloc
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -14,9 +11,8 @@ from typing import Any
 
 from kubernetes_asyncio.client import ApiClient, Configuration
 
-import informer
 from informer import Event, InformerFactory, Item, KubeObject, ListOptions, Page, Resource, WatchOptions
-from tests.bench.objects import FIRST_VERSION, PODS
+from tests.bench.objects import FIRST_VERSION
 
 
 class _Source:
@@ -44,8 +40,8 @@ class _Source:
         await asyncio.Event().wait()
 
 
-async def _follow(make: Callable[[int, int], bytes], count: int, **reading: Any) -> tuple[float, int]:
-    """CPU seconds until a handler has heard of each update, and the bytes that are traced then."""
+async def _follow(make: Callable[[int, int], bytes], count: int, **reading: Any) -> int:
+    """The bytes that are traced once a handler has heard of each update."""
     left, done = count, asyncio.Event()
 
     def updated(_old: object, _new: object) -> None:
@@ -59,30 +55,18 @@ async def _follow(make: Callable[[int, int], bytes], count: int, **reading: Any)
         followed = factory.informer(_Source.resource, **reading)
         followed.add_handler(on_update=updated)
         gc.collect()
-        before, began = tracemalloc.get_traced_memory()[0], time.thread_time()
+        before = tracemalloc.get_traced_memory()[0]
         async with asyncio.timeout(300):
             await done.wait()
-        spent = time.thread_time() - began
         gc.collect()
-        return spent, tracemalloc.get_traced_memory()[0] - before
-
-
-def microseconds(make: Callable[[int, int], bytes], count: int, **reading: Any) -> float:
-    """For each object that is listed or updated; the best of five."""
-    return min(asyncio.run(_follow(make, count, **reading))[0] for _ in range(5)) / (2 * count) * 1e6
+        return tracemalloc.get_traced_memory()[0] - before
 
 
 def bytes_kept(make: Callable[[int, int], bytes], count: int, **reading: Any) -> float:
     """For each object: the difference between two sizes, which leaves out what a model costs once."""
     tracemalloc.start()
     try:
-        _, few, many = (asyncio.run(_follow(make, size, **reading))[1] for size in (1, count, 2 * count))
+        _, few, many = (asyncio.run(_follow(make, size, **reading)) for size in (1, count, 2 * count))
     finally:
         tracemalloc.stop()
     return (many - few) / count
-
-
-if __name__ == "__main__":
-    objects = int(sys.argv[1])
-    costs = {"us": microseconds(PODS.item.fill, objects), "bytes": bytes_kept(PODS.item.fill, objects // 10)}
-    print(json.dumps(costs | {"library": informer.__file__}))

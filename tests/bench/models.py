@@ -4,14 +4,9 @@ from __future__ import annotations
 
 import argparse
 import gc
-import io
 import json
 import os
 import platform
-import subprocess
-import sys
-import tarfile
-import tempfile
 import time
 import tracemalloc
 from collections.abc import Callable, Iterator
@@ -29,11 +24,8 @@ from informer.models.reader import Reader
 from tests.bench import in_memory
 from tests.bench.objects import FIRST_VERSION, PODS
 from tests.bench.reads import per_call
+from tests.bench.report import put_into
 from tests.models.reading import REQUIRED, make
-
-ROOT = Path(__file__).parents[2]
-RELEASE = "823b52f"
-BEGIN, END = "<!-- models -->\n", "<!-- end of the models -->"
 
 
 class Pair(NamedTuple):
@@ -85,6 +77,7 @@ def pairs() -> Iterator[Pair]:
         size = len(small_pod(0, FIRST_VERSION))
         yield Pair(f"the same, of {size} bytes", ten_fields("attrs"), small_pod, "pydantic", by_pydantic)
         yield Pair("pydantic, ten fields", ten_fields("pydantic"), pod, "pydantic", by_pydantic)
+        yield Pair(f"the same, of {size} bytes", ten_fields("pydantic"), small_pod, "pydantic", by_pydantic)
 
 
 def row(pair: Pair, objects: int) -> list[str]:
@@ -101,31 +94,6 @@ def row(pair: Pair, objects: int) -> list[str]:
     return [pair.name, *times, f"{ours_kept:,.0f}", f"{theirs_kept:,.0f}"]
 
 
-def without_a_model(objects: int) -> str:
-    """An informer of today and one of the last release, each in processes of its own, in turns."""
-    archive = subprocess.run(
-        ["git", "archive", RELEASE, "informer", "eviction"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        return f"An informer without a model was not compared: git does not have {RELEASE}."
-
-    def run(library: Path) -> dict[str, Any]:
-        command = [sys.executable, "-m", "tests.bench.in_memory", f"{objects}"]
-        environment = {**os.environ, "PYTHONPATH": f"{library}{os.pathsep}{ROOT}"}
-        found = json.loads(subprocess.check_output(command, cwd=library, env=environment))
-        assert Path(found["library"]).is_relative_to(library)
-        return found
-
-    with tempfile.TemporaryDirectory() as directory, tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(directory, filter="data")
-        runs = [(run(ROOT), run(Path(directory))) for _ in range(3)]
-    now, then = (min(each, key=lambda one: one["us"]) for each in zip(*runs, strict=True))
-    return (
-        f"Without a model and without a network, an object takes {now['us']:.1f} µs from its bytes to a handler and keeps"
-        f" {now['bytes']:,.0f} bytes; in the last release, {then['us']:.1f} µs and {then['bytes']:,.0f} bytes."
-    )
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.models", description=__doc__)
     parser.add_argument("--objects", type=int, default=100, help="of which the memory is traced; default: 100")
@@ -136,13 +104,12 @@ def main() -> None:
     rows += [row(pair, options.objects) for pair in pairs()]
     table = "\n".join(f"| {' | '.join(cells)} |" for cells in rows)
     text = (
-        f"{table}\n\n{without_a_model(20 * options.objects)}\n{os.cpu_count()} cores, load average {load:.1f};"
+        f"{table}\n\n{os.cpu_count()} cores, load average {load:.1f};"
         f" Python {platform.python_version()}, msgspec {version('msgspec')}; {time.strftime('%Y-%m-%d')}."
     )
     print(text)
     if options.out and (page := options.out / "performance.md").exists():
-        before, _, rest = page.read_text().partition(BEGIN)
-        page.write_text(f"{before}{BEGIN}\n{text}\n\n{END}{rest.partition(END)[2]}")
+        page.write_text(put_into(page.read_text(), text, "models"))
 
 
 if __name__ == "__main__":

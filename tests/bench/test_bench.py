@@ -265,10 +265,9 @@ def test_models(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """When models are measured, the page should get a row that has the peer's figures, and keep its other text."""
     from tests.bench import models
 
-    (tmp_path / "performance.md").write_text(f"before\n{models.BEGIN}old\n{models.END}\nafter")
+    (tmp_path / "performance.md").write_text("before\n<!-- models -->\nold\n<!-- end of the models -->\nafter")
     monkeypatch.setattr(models, "per_call", lambda call: bool(call()))
     monkeypatch.setattr(models, "pairs", lambda first=[next(models.pairs())]: first)  # noqa: B008
-    monkeypatch.setattr(models, "RELEASE", "unknown")
     monkeypatch.setattr("sys.argv", ["models", "--objects", "2", "--out", str(tmp_path)])
     models.main()
     text = (tmp_path / "performance.md").read_text()
