@@ -43,7 +43,8 @@ class Converted(Shape):
         value = self.declared.read(raw, path, refused)
         if not refused and self._result(copy(value)) is not _RAISED:
             return value
-        if _is_converted(raw, self._result(json.loads(raw))):
+        result = self._result(json.loads(raw))
+        if result is not _RAISED and (not refused or _is_converted(raw, result)):
             return json.loads(raw)
         problems += refused
         return value  # if there are none, the constructor raises the converter's error
@@ -61,8 +62,6 @@ _RAISED = object()
 def _is_converted(raw: bytes, result: object) -> bool:
     """False if the converter has only passed on a value, or the parts of one, that the attribute's type has refused."""
     given = json.loads(raw)
-    if result is _RAISED:
-        return False
     with suppress(TypeError):
         plain = msgspec.to_builtins(result)
         if isinstance(plain, list | tuple):  # a `list` of a text has its letters

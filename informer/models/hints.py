@@ -246,7 +246,8 @@ def _collection(place: _Place, *arguments: Any) -> Collection:
 
 
 def _is_unhashable(hint: Any) -> bool:
-    return (get_origin(hint) or hint).__hash__ is None
+    origin = get_origin(hint) or hint
+    return _is_unhashable(origin.__value__) if _is_alias(origin) else origin.__hash__ is None
 
 
 def _unwrap(hint: Any, place: _Place) -> Any:

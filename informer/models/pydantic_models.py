@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from dataclasses import is_dataclass
 from functools import lru_cache
 from typing import Any, Self, TypeAlias, Union, get_origin
 
@@ -50,16 +51,24 @@ def keeps_own_rules(cls: Any) -> bool:
 
 @lru_cache(1024)
 def _uses_pydantic(cls: Any) -> bool:
-    """An alias counts. So do validators and unions, unless an attribute such as `node_name` relies on our naming."""
+    """An alias counts. So do validators and unions of classes, unless a `node_name` or a timedelta relies on our rules."""
     try:
-        declared, members = pydantic_schemas.classes_in(cls)[cls], Places(cls).root.members.values()
+        classes, places = pydantic_schemas.classes_in(cls), Places(cls)
     except Exception:  # noqa: BLE001 - a hint that pydantic cannot resolve, which is reported as in any dataclass
         return False
-    if any(one.alias or one.read_at != [(one.name,)] for one in declared):
+    if any(map(_has_alias, classes[cls])):
         return True
-    own = any(one["type"] in {"function-before", "function-wrap"} for one in _around(cls))
-    own |= any(one.is_validated or one.converts or one.is_union for place in members for one in _with_items(place))
-    return own and all(camel(one.name) == one.name for one in declared)
+    unnamed = [found for one, found in classes.items() if is_dataclass(one) and not any(map(_has_alias, found))]
+    if any(camel(one.name) != one.name for found in unnamed for one in found):
+        return False
+    below = [one for place in places.root.members.values() for one in _with_items(place)]
+    uses = any(one["type"] in {"function-before", "function-wrap"} for one in _around(cls))
+    uses |= any(one.is_validated or one.converts or (one.is_union and bool(one.members)) for one in below)
+    return uses and not any(place.is_timedelta for place in places)
+
+
+def _has_alias(field: pydantic_schemas.Field) -> bool:
+    return field.alias is not None or field.read_at != [(field.name,)]
 
 
 def _around(cls: Any) -> Iterator[pydantic_schemas.Schema]:
@@ -222,6 +231,10 @@ class Pydantic(Shape):
             warn_of_timedelta(".".join(name))
         validate = getattr(model, "model_validate_json", None) or pydantic_schemas.adapter(hint).validate_json
         return cls(places.root.expected, hint, places.root, validate, _Guard(places.root))
+
+    @property
+    def empty(self) -> bytes:  # noqa: D102
+        return self.place.empty
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
         try:

@@ -30,6 +30,9 @@ _EXACT: Mapping[str, tuple[type, ...]] = {
     "bool": (bool,),
     **dict.fromkeys(("date", "datetime", "time"), (str,)),
 }
+_ANY: Schema = {"type": "any"}
+_BY_POSITION: Schema = {"type": "by position"}
+"""Stands in for the inside of a tuple or an `AliasPath`, where only pydantic knows which type a value is to have."""
 
 
 class _Branch(NamedTuple):
@@ -111,8 +114,10 @@ class Places:
         kind, config, seen = schema["type"], schema.get("config", config), seen | {id(schema)}
         is_own = OWN_TYPE in schema.get("metadata", ())
         place.converts |= (kind in _CONVERTERS and not is_own) or schema.get("strict", config.get("strict")) is False
-        place.is_validated |= kind.startswith("function-")
-        place.nullable |= kind in {"nullable", "none", "any"} or None in schema.get("expected", ())
+        place.is_validated |= kind.startswith("function-") and not is_own
+        place.nullable |= kind in {"nullable", "none", "any", _BY_POSITION["type"]} or None in schema.get(
+            "expected", ()
+        )
         inner: list[Any]
         if kind in {"union", "tagged-union"}:
             choices = schema["choices"].values() if kind == "tagged-union" else schema["choices"]
@@ -132,6 +137,9 @@ class Places:
             if id(one) not in seen:
                 yield from self._branches(one, config, place, seen)
 
+    def _behind(self, field: Field, config: Any) -> Schema:
+        return _BY_POSITION if self._of([_Branch(field.schema, config)]).exact else _ANY
+
     def _add_members(self, place: Place, classes: Sequence[_Branch], *, alone: bool) -> None:
         below: dict[str, list[_Branch]] = {}
         fields: list[tuple[str, Field]] = []
@@ -140,7 +148,9 @@ class Places:
             for field in pydantic_schemas.fields(schema, config):
                 for first, *deeper in field.read_at:
                     key = str(first)
-                    below.setdefault(key, []).append(_Branch(_ANY if deeper else field.schema, config))
+                    below.setdefault(key, []).append(
+                        _Branch(self._behind(field, config) if deeper else field.schema, config)
+                    )
                     place.attributes[key] = (getattr(schema.get("cls"), "__name__", "TypedDict"), field.name)
                     place.alike |= {fold(key): key, fold(field.name): key}
                     fields += [] if deeper else [(key, field)]
@@ -154,14 +164,13 @@ class Places:
                 place.optional.add(key)
 
 
-_ANY: Schema = {"type": "any"}
-
-
 def _items(schema: Schema) -> Sequence[Schema]:
     if schema["type"] == "dict":
         return [schema.get("values_schema", _ANY)]
+    if schema is _BY_POSITION or schema["type"] in {"call", "named-tuple"}:
+        return [_BY_POSITION]
     items = schema.get("items_schema", _ANY) if schema["type"] in _LISTS else []
-    return items if isinstance(items, list) else [items]
+    return [items] if isinstance(items, dict) else [*items, _BY_POSITION] if len(items) > 1 else items
 
 
 def _expected(schema: Schema) -> Expected:
@@ -177,6 +186,8 @@ def _expected(schema: Schema) -> Expected:
 
 def _exact(schemas: Sequence[Schema]) -> tuple[type, ...]:
     kinds = [schema.get("sub_type") or schema["type"] for schema in schemas]  # an enum has that
+    if _BY_POSITION in schemas:
+        return (type(None),)
     if "any" in kinds or not _EXACT.keys() & kinds:
         return ()
     exact = {one for kind in kinds for one in _EXACT.get(kind, ())}

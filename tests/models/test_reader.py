@@ -605,6 +605,16 @@ def test_converters_that_ask_for_nothing() -> None:
     assert named(Spec, {"sizes": "12"}) == [("sizes", '"12"')]
 
 
+def test_a_converter_that_makes_a_class() -> None:
+    """When a converter takes a dict and nothing else, it should get one."""
+
+    @attrs.frozen
+    class Spec:
+        cat: Cat = attrs.field(converter=lambda members: Cat(**members))
+
+    assert read(Spec, {"cat": {"type": "cat", "lives": 1}}).cat == Cat("cat", 1)
+
+
 def test_a_dataclass_of_pydantic_without_aliases() -> None:
     """When it names no keys, it should find them as any dataclass does."""
     pydantic = pytest.importorskip("pydantic")
@@ -614,7 +624,18 @@ def test_a_dataclass_of_pydantic_without_aliases() -> None:
         pod_ip: str
         wait: timedelta
 
-    assert read(Status, {"podIP": "1", "wait": "1m"}) == Status("1", timedelta(minutes=1))
+    model = pydantic.dataclasses.dataclass(type("Pod", (), {"__annotations__": {"status": Status | Cat}}))
+    found = read(model, {"status": {"podIP": "1", "wait": "1m"}})
+    assert found.status == Status("1", timedelta(minutes=1))
+
+
+def test_no_conversions_by_position() -> None:
+    """When a number lies in a tuple or behind an `AliasPath`, a text should be refused there too."""
+    pydantic = pytest.importorskip("pydantic")
+    size = pydantic.Field(validation_alias=pydantic.AliasPath("spec", "size"))
+    model = pydantic.create_model("Thing", pair=(tuple[int, str], ...), size=(int, size))
+    assert read(model, {"pair": [1, "2"], "spec": {"size": 3, "other": "4"}}).size == 3
+    assert named(model, {"pair": ["1", "2"], "spec": {"size": "3"}}) == [("pair[0]", '"1"'), ("spec.size", '"3"')]
 
 
 def test_a_union_without_a_tag() -> None:
