@@ -15,7 +15,16 @@ from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import JsonType, Problem, json_types, path_text
+from informer.core.problems import (
+    A_DURATION,
+    A_MICRO_TIME,
+    A_QUANTITY,
+    A_TIME,
+    JsonType,
+    Problem,
+    json_types,
+    path_text,
+)
 
 __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 
@@ -269,13 +278,12 @@ def duration(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> 
     Set `nullable=False` where the Go type is no pointer: there null is as bad as `""`. `allow` names words that the program
     takes as well, such as `["Never"]`; `quantity` and `timestamp` have it too.
     """
-    return _string_check(path, formats.duration_rule, "a duration such as 10m", nullable).allowing(allow)
+    return _string_check(path, formats.duration_rule, A_DURATION, nullable).allowing(allow)
 
 
 def quantity(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
     """The field is a resource.Quantity: `500m`, `1.5Gi`, or a bare number."""
-    expected = "a quantity such as 500m for CPU or 10Gi for bytes"  # the server takes 500m for half a byte
-    return _string_check(path, formats.quantity_rule, expected, nullable).allowing(allow)
+    return _string_check(path, formats.quantity_rule, A_QUANTITY, nullable).allowing(allow)
 
 
 def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
@@ -294,8 +302,7 @@ def timestamp(
     """
     if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type is {go_type!r}; it must be 'Time' or 'MicroTime'")
-    rule, fraction = (formats.time_rule, "") if go_type == "Time" else (formats.micro_time_rule, ".000000")
-    expected = f"an RFC 3339 timestamp such as 2030-01-31T12:00:00{fraction}Z"
+    rule, expected = (formats.time_rule, A_TIME) if go_type == "Time" else (formats.micro_time_rule, A_MICRO_TIME)
     return _string_check(path, rule, expected, nullable).allowing(allow)
 
 

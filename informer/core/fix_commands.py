@@ -2,6 +2,8 @@
 
 The value is never guessed: `1` may have meant a second, a minute or an hour, and null may mean "for ever". So the command has
 a shell variable in its place. While that is not set, the shell itself says what is missing, and runs nothing.
+
+A text is stored as it is typed: `sed` escapes its quotes and backslashes, since no expansion that every shell has can.
 """
 
 from __future__ import annotations
@@ -10,9 +12,9 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
-from informer.core.problems import JsonType, Path, Problem, excerpt
+from informer.core.problems import FORMATS, JsonType, Path, Problem, excerpt
 from informer.core.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
@@ -30,8 +32,26 @@ _SURROGATE = re.compile(r"\\u[dD][89a-fA-F]")
 # Someone else's words between double quotes: without what a shell, also an interactive one, would expand or end there.
 _NOT_IN_QUOTES = re.compile(r"[^A-Za-z0-9 ,.:;=_/%+<>|()-]")
 _MESSAGE = 160
-# Stands around a shell variable in a patch that is being made; no JSON text has it.
+# YAML would make a space of a line break. So a control character or a second line gets an escape that no parser takes.
+_ESCAPE = r"s/[\"]/\\&/g;s/[[:cntrl:]]/\\?/;2s/^/\\?/"
+# The JSON of each type, as a pattern of `sed -E`.
+_JSON: Mapping[JsonType, str] = {
+    "string": r'"([^\"]|\\.)*"',
+    "integer": r"0|-?[1-9][0-9]*",
+    "number": r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?",
+    "boolean": "true|false",
+    "array": r"\[.*]",
+    "object": r"\{.*}",
+}
+# Stands around the shell's part of a patch that is being made; no JSON text has it.
 _MARK = "\0"
+
+
+class _Value(NamedTuple):
+    """A new value: its JSON text, and the expansion that asks for it if the text itself cannot."""
+
+    json: str
+    question: str = ""
 
 
 class _BadObject(Protocol):
@@ -109,7 +129,7 @@ def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
     return [problem for problem in problems if kept.get(problem.path) is problem]
 
 
-def _status_command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
+def _status_command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value]) -> str | None:
     """Patch the status subresource, or else the object: an object does not show whether its CRD has that subresource."""
     command = _command(entry, problems, values, "--subresource=status")
     if command is None or built_in_kind(entry.resource):
@@ -118,11 +138,13 @@ def _status_command(entry: _BadObject, problems: Sequence[Problem], values: Mapp
     return f"{command} || {_command(entry, problems, values)} | grep -v 'no change'"
 
 
-def _command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str], *options: str) -> str | None:
+def _command(
+    entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value], *options: str
+) -> str | None:
     if not problems:
         return None
     in_list = any(isinstance(part, int) for problem in problems for part in problem.path)
-    # kubectl reads a JSON patch as YAML, in which 5, 1h and "1h" are all values. It takes a merge patch as the JSON that it is.
+    # A merge patch would take null for a removal, and add an object to what is there.
     merges = all(_is_plain(problem) and not _is_either(problem) for problem in problems)
     if not merges and not in_list and any(_SURROGATE.search(_json(pointer(problem.path))) for problem in problems):
         merges = not any(problem.value.startswith("{") for problem in problems)  # kubectl takes this one as it is
@@ -133,14 +155,17 @@ def _command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Pat
     words = ["kubectl", "patch", str(resource) if resource.group else resource.plural, entry.name]
     if resource.namespaced and entry.namespace:
         words += ["-n", entry.namespace]
-    words += [*options, "--type=merge" if merges else "--type=json", "-p"]
-    return f"{shlex.join(words)} {_quote(payload)}"
+    words += [*options, "--type=merge" if merges else "--type=json"]
+    # Inside `$(…)`, a missing value would not stop the command. So it is asked for in a patch that the real one overrides.
+    asked = "".join(values[problem.path].question for problem in problems)
+    guard = f' --patch="{asked}"' if asked else ""
+    return f"{shlex.join(words)}{guard} -p {_quote(payload)}"
 
 
 def _quote(payload: str) -> str:
     """One word of a command line, in which only the variables are expanded."""
     pieces = payload.split(_MARK)
-    return "".join(f'"${{{piece}}}"' if n % 2 else shlex.quote(piece) for n, piece in enumerate(pieces))
+    return "".join(f'"{piece}"' if n % 2 else shlex.quote(piece) for n, piece in enumerate(pieces))
 
 
 def _is_plain(problem: Problem) -> bool:
@@ -149,15 +174,25 @@ def _is_plain(problem: Problem) -> bool:
     return names and not problem.value.startswith("{")
 
 
-def _variable(problem: Problem, name: str) -> str:
-    """The JSON text of a new value: a shell variable, in quotes where only text can be right."""
+def _variable(problem: Problem, name: str) -> _Value:
+    """A new value, which the shell makes from a variable."""
     message = " ".join(_NOT_IN_QUOTES.sub("", problem.expected)[:_MESSAGE].split()) or "a valid value"
-    if "string" not in _types(problem):
-        return f"{_MARK}{name}:?{message}{_MARK}"
-    if _is_either(problem):
-        # As JSON, since a number must stay one. What the shell prints of this is VALUE=\"text\", which can be typed like that.
-        return rf"{_MARK}{name}:?{message}: {name}=5 or {name}=\\\"text\\\"{_MARK}"
-    return f'"{_MARK}{name}:?{message}{_MARK}"'
+    types = _types(problem)
+    if "string" not in types:
+        return _Value(f"{_MARK}${{{name}:?{message}}}{_MARK}")
+    if not _is_either(problem) and problem.expected in FORMATS:
+        return _Value(f'"{_MARK}${{{name}:?{message}}}{_MARK}"')
+    if not _is_either(problem):
+        return _Value(f'"{_after_sed(name, _ESCAPE)}"', f"${{{name}:?{message}}}")
+    # JSON of an expected type stays as it is, and all else becomes a string.
+    patterns = "|".join(_JSON[one] for one in problem.expected_types or _JSON)
+    text = _after_sed(name, f'${{/^(null|{patterns})$/q;}};{_ESCAPE};s/.*/"&"/')
+    return _Value(text, f"${{{name}:?{message}; text that looks like JSON needs its double quotes}}")
+
+
+def _after_sed(name: str, script: str) -> str:
+    """Where there is no `sed`, a stray quote spoils the patch, which would else store an empty value."""
+    return rf"""{_MARK}$(printf '%s\n' "${{{name}:?}}" | sed -E '{script}' || echo \"){_MARK}"""
 
 
 def _types(problem: Problem) -> tuple[JsonType, ...]:
@@ -174,14 +209,14 @@ def _is_either(problem: Problem) -> bool:
     return "string" in _types(problem) and len(_types(problem)) > 1
 
 
-def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, str]) -> str:
+def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, _Value]) -> str:
     patch: dict[str, Any] = {}
     for problem in problems:
         *parents, last = problem.path
         level = patch
         for part in parents:
             level = level.setdefault(str(part), {})
-        level[str(last)] = values[problem.path]
+        level[str(last)] = values[problem.path].json
     return _json_object(patch)
 
 
@@ -191,7 +226,7 @@ def _json_object(members: Mapping[str, Any]) -> str:
     return f"{{{','.join(f'{_json(name)}:{text}' for name, text in texts)}}}"
 
 
-def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, str]) -> str | None:
+def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value]) -> str | None:
     tests: dict[str, str] = {}
     changes = []
     for problem in problems:
@@ -207,7 +242,7 @@ def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[
             tests["/metadata/resourceVersion"] = _json(entry.resource_version)
         # "add" sets a member that may be missing; in a list it would insert.
         verb = "replace" if problem.value or isinstance(problem.path[-1], int) else "add"
-        changes.append(f'{{"op":"{verb}","path":{_json(where)},"value":{values[problem.path]}}}')
+        changes.append(f'{{"op":"{verb}","path":{_json(where)},"value":{values[problem.path].json}}}')
     guards = [f'{{"op":"test","path":{_json(where)},"value":{value}}}' for where, value in tests.items()]
     return f"[{','.join(guards + changes)}]"
 

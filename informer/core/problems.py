@@ -14,6 +14,13 @@ JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array",
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
 
+# What is expected in Kubernetes' formats of text. No right value has a quote or a backslash, so their fix commands are short.
+A_DURATION = "a duration such as 10m"
+A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"  # the server takes 500m for half a byte
+A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
+A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
+FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
+
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
 # Go writes `<`, `>` and `&` as escapes. The last alternative takes a pair of backslashes, after which nothing is escaped.

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+import yaml
 from attrs import frozen
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -172,7 +173,7 @@ def test_a_value_that_may_be_text(path: FieldPath, expected: str, either: bool):
     (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
     assert (patch["spec"]["size"] if isinstance(patch, dict) else patch[-1]["value"]) == "a"
-    assert (r"VALUE=5 or VALUE=" in command) is either
+    assert ("looks like JSON" in command) is either
 
 
 def test_a_name_beyond_what_kubectl_reads_in_yaml_goes_into_a_merge_patch():
@@ -306,7 +307,7 @@ nasty = st.sampled_from(NASTY) | st.text(st.characters(codec=None, exclude_categ
 
 def asked_for(command: str) -> list[str]:
     """The names of the values that a reader has to fill in, from the pieces that a shell expands: those in double quotes."""
-    return re.findall(r"""'"\$\{(VALUE[0-9]*):\?[^'"}]""", command)
+    return [*dict.fromkeys(re.findall(r"""(?:'"|--patch="|' ")\$\{(VALUE[0-9]*):\?[^'"]""", command))]
 
 
 def new_values(arguments: list[str]) -> list[object]:
@@ -359,6 +360,35 @@ def test_no_command_runs_before_it_is_filled_in(shell: Shell, problems: list[tup
     made = [Problem(("spec", *path), json.dumps(value), "no", expected) for path, value, expected in problems]
     for command in entry(*made).fix_commands():
         assert_asks_first(shell, command)
+
+
+@pytest.mark.parametrize(
+    ("types", "typed", "sent"),
+    [
+        *((("string",), text, text) for text in (r"DOMAIN\bob", 'x","other":"y', '"quoted"', "5", " * ", "\\")),
+        *((("integer", "string"), text, text) for text in (r"DOMAIN\bob", "a, b", "on", "010", '"x","other":"y"')),
+        (("integer", "string"), "-5", -5),
+        (("integer", "string"), r'"5\""', '5"'),
+        (("object", "string"), "5", "5"),
+        (("object", "string"), '{"a": [1]}', {"a": [1]}),
+        ((), "1.5e3", 1500),
+    ],
+)
+def test_a_text_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
+    """When the value is a text, the patch should have it as typed; when it is JSON of another expected type, as that."""
+    (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
+    patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
+    assert patch in ({"spec": {"user": sent}}, guarded("/spec/user", 0, sent))
+    assert "VALUE=5" not in command
+
+
+@pytest.mark.parametrize("types", [("string",), ("integer", "string")])
+def test_a_machine_without_sed(shell: Shell, types):
+    """When the text cannot be escaped, the patch should be one that kubectl refuses, and not one with an empty value."""
+    (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
+    called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
+    with pytest.raises(yaml.YAMLError):
+        yaml.safe_load(called[-1])
 
 
 def test_two_commands_do_not_share_a_value(shell: Shell):

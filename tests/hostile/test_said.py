@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 import shlex
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -111,6 +112,7 @@ class Shell:
             f'#!/bin/sh\nprintf "%s\\0" "$@" >> {shlex.quote(str(self.calls))}\nprintf "\\n\\0" >> {self.calls}\n'
         )
         kubectl.chmod(0o755)
+        (self.bin / "sed").symlink_to(str(shutil.which("sed")))
         (self.work / "a file").touch()  # for a `*` that is expanded
 
     def __call__(self, text: str) -> list[list[str]]:

@@ -7,7 +7,9 @@ import importlib
 import json
 import operator
 import random
+import re
 import shlex
+import shutil
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
@@ -19,7 +21,7 @@ import pytest
 from informer import ApiListerWatcher, Duration, Quantity, checks, scan
 from informer.cli.checks import CheckOption
 from informer.core import fix_commands
-from informer.core.problems import Path
+from informer.core.problems import Path, Problem
 from informer.core.quarantined import QuarantinedObject
 from tests.clients import CLIENTS
 from tests.real.clusters import Cluster
@@ -174,7 +176,7 @@ def pasted(entry: QuarantinedObject, good: Any) -> Iterator[str]:
     for command in entry.fix_commands():
         for name, path in zip(named, paths, strict=True):
             # Where a number may be right too, the shell's message says how to write a text that looks like something else.
-            if f"{name}=5 or" in command and named[name] not in UNMISTAKABLE:
+            if re.search(rf"{name}:\?[^}}]*looks like JSON", command) and named[name] not in UNMISTAKABLE:
                 named[name] = json.dumps(at(good, path))
         yield "".join(f"{name}={shlex.quote(value)}; " for name, value in named.items()) + command
 
@@ -207,6 +209,56 @@ async def test_commands_restore_the_good_object(core: Cluster, name: str) -> Non
     """When values of every sort are bad in members, lists and maps, the commands should make the object what it was before."""
     judge, sorts = JUDGES[name]
     await fix_all(core, [*generated(random.Random(name), sorts, required=name != "checks")], judge())
+
+
+PIECES = [
+    *'\\\\""\'`$!&*#,:{}[]% \té\U0001f600',
+    r"\b",
+    r"\n",
+    r"\u0041",
+    '","other":"',
+    ", ",
+    ": ",
+    " #",
+    "$(id)",
+    "-n",
+    "on",
+]
+
+
+@pytest.mark.parametrize("shell", [one for one in ("sh", "bash", "zsh", "ksh") if shutil.which(one)])
+async def test_free_text_is_stored_as_typed(core: Cluster, shell: str) -> None:
+    """When any text is the value, a shell and kubectl should store just that text; or nothing, if it has a control character."""
+    chance = random.Random(shell)
+    resource, namespace = await core.widgets(), await core.namespace()
+    await core.discovered(resource)
+    places: list[tuple[Path, Any]] = [
+        (("spec", "user"), ()),
+        (("spec", "users", 0), ()),
+        (("spec", "user"), ("integer",)),
+    ]
+    texts = [r"DOMAIN\bob", 'x","other":"y', "5\n5", "a\n", "a\r"]
+    texts += ["".join(chance.choices(PIECES, k=6)) + "x" for _ in range(3)]
+    cases = [(text, *place) for text in texts for place in places]
+    before = {"spec": {"user": False, "users": [False]}}
+    for number in range(len(cases)):
+        await core.create(resource, {"metadata": {"name": f"{number}", "namespace": namespace}, **before})
+
+    def check(obj: Any) -> list[Problem]:
+        _, path, other = cases[int(obj.name)]
+        return [Problem(path, "false", "no text", expected_types=("string", *other))]
+
+    found = (await scan(ApiListerWatcher(core.client, resource), checks=[check])).bad
+    script = [
+        f"( VALUE={shlex.quote(cases[int(one.name)][0])}; {one.fix_commands()[0]} ) || echo refused {one.name}."
+        for one in found
+    ]
+    printed = await core.shell(shlex.join([shell, "-c", "\n".join(script)]))
+    for number, (text, path, _) in enumerate(cases):
+        refused = f"refused {number}." in printed
+        stored = await core.get(resource, f"{number}", namespace=namespace)
+        assert stored["spec"] == (before if refused else spoilt(before, {path: text}))["spec"], text
+        assert not (refused and text.isprintable()), text
 
 
 @pytest.mark.parametrize("client", CLIENTS)
