@@ -32,6 +32,9 @@ default_role = "code"  # docstrings write `name`, as Markdown does
 
 html_theme = "furo"
 html_title = f"kube-informer {release}"
+html_static_path = html_css_files = ["site.css"]
+python_use_unqualified_type_names = True
+maximum_signature_line_length = 110
 
 autodoc_member_order = "bysource"
 autodoc_typehints = "signature"
@@ -115,9 +118,10 @@ def _target(code: nodes.literal, *, in_reference: bool) -> str | None:
     """The public name that a piece of code such as `Lister`, `checks.duration` or `context.apply(…)` stands for."""
     text = code.astext().partition("(")[0]
     row = code.parent.parent.parent
-    if in_reference and isinstance(row, nodes.row) and row.index(code.parent.parent) == 2:
+    in_table = in_reference and isinstance(row, nodes.row)
+    if in_table and row.index(code.parent.parent) == 2:
         text = f"{row[0].astext()}.{text}"
-    is_clear = in_reference or "." in text or (text[:1].isupper() and text not in _COMMON_WORDS)
+    is_clear = in_table or "." in text or (text[:1].isupper() and text not in _COMMON_WORDS)
     if is_clear and (entry := _find(text)):
         return entry.name
     owner, _, member = text.rpartition(".")

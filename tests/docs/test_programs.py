@@ -27,6 +27,7 @@ from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.controller.managing import Calls, managing
 from tests.docs.pages import DOCS, PAGES, README, ROOT, blocks, defined, program
+from tests.docs.recipes import RECIPES
 from tests.support import PODS
 
 NAMESPACES = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
@@ -38,6 +39,7 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 ELSEWHERE = {
     "README: main": "tests/test_readme.py",
     "README: print_drain_timeout": "tests/test_readme.py",
+    **dict.fromkeys(RECIPES, "tests/docs/recipes.py"),
     "tutorial: *": "tests/docs/test_tutorial.py",
     "writes: deploy": "tests/real/test_moving_in_real.py",
     "eviction: run": "tests/examples/test_examples.py",
@@ -134,7 +136,7 @@ async def websites() -> AsyncIterator[tuple[FakeApiServer, Any]]:
         yield server, api
 
 
-@scenario("README: operate")
+@scenario("README: operate", "index: operate")
 async def _(names: dict[str, Any]) -> None:
     async with websites() as (server, api):
         bad = {"metadata": {"name": "bad", "namespace": "shop"}, "spec": {"domain": "bad.test", "refresh": "1"}}
@@ -300,6 +302,11 @@ async def _(names: dict[str, Any]) -> None:
         await running
         assert evictions.evicted == ["shop/web-1"]
         assert server.get(NODES, "node-1")["metadata"]["annotations"] == {"example.test/drain": "node-1: drained"}
+
+
+@scenario("testing: test_a_budget_opens")
+async def _(names: dict[str, Any]) -> None:
+    await names["test_a_budget_opens"]()
 
 
 @scenario("testing: trouble")

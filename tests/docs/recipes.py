@@ -1,0 +1,197 @@
+"""What each recipe of the manual must bring about. The same scenarios run on the fake server and on a real one."""
+
+from __future__ import annotations
+
+import base64
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from attrs import frozen
+from prometheus_client import CollectorRegistry
+
+from informer import InformerOptions, Resource
+from informer.controller import Manager, Requeue
+from tests.controller.operating import CONFIG_MAPS, SECRETS
+from tests.docs.pages import program
+from tests.real.clusters import Cluster, wait_until
+
+DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
+
+
+@frozen
+class Scene:
+    """A cluster with a kind that stands for Website, and two namespaces."""
+
+    cluster: Cluster
+    websites: Resource
+    namespace: str
+    other_namespace: str
+    directory: Path
+    manager: Manager
+    names: dict
+
+    async def create(self, resource, name, *, labels=None, **content):
+        metadata = {"name": name, "namespace": self.namespace, "labels": labels or {}}
+        return await self.cluster.create(resource, {"metadata": metadata, **content})
+
+    async def patch(self, resource, name, **content):
+        await self.cluster.patch(resource, name, content, namespace=self.namespace)
+
+    async def until(self, resource, holds, namespace=None):
+        """Wait until the objects of a namespace, by name, satisfy a function."""
+
+        async def ask():
+            listed = await self.cluster.request("GET", resource.path(namespace or self.namespace))
+            try:
+                return holds({one["metadata"]["name"]: one for one in listed["items"]})
+            except KeyError:
+                return False
+
+        await wait_until(ask)
+
+    async def until_status(self, holds):
+        await self.until(self.websites, lambda found: holds(found["shop"]["status"]))
+
+    def shorten_pauses(self):
+        """Return the pauses that the program asks for; it gets a tenth of a second each."""
+        asked = []
+
+        class Short:
+            @staticmethod
+            def after(seconds):
+                asked.append(seconds)
+                return Requeue.after(0.1)
+
+        self.names["Requeue"] = Short
+        return asked
+
+
+async def run(recipe, cluster, websites, directory):
+    page, _, function = recipe.partition(": ")
+    names = program(page, function)
+    names["WEBSITES"] = websites
+    options = InformerOptions(registry=CollectorRegistry())
+    manager = Manager(
+        "recipe",
+        api=cluster.client,
+        leader_election=False,
+        port=None,
+        handle_signals=False,
+        options=options,
+        on_fatal=print,
+    )
+    scene = Scene(cluster, websites, await cluster.namespace(), await cluster.namespace(), directory, manager, names)
+    await manager.start()
+    try:
+        await RECIPES[recipe](scene, names[function])
+    finally:
+        await manager.stop()
+
+
+def user(name):
+    return {"user": base64.b64encode(name.encode()).decode()}
+
+
+async def read_a_secret(scene, register):
+    await scene.create(SECRETS, "login", data=user("ada"))
+    await scene.create(scene.websites, "shop", spec={"secret": "login"})
+    register(scene.manager)
+    await scene.until_status(lambda status: status["user"] == "ada")
+
+
+async def follow_a_secret(scene, register):
+    await scene.create(scene.websites, "shop", spec={"secret": "login"})
+    register(scene.manager)
+    await scene.create(SECRETS, "login", labels={"example.test/website": ""}, data=user("ada"))
+    await scene.until_status(lambda status: status["user"] == "ada")
+    await scene.patch(SECRETS, "login", data=user("grace"))
+    await scene.until_status(lambda status: status["user"] == "grace")
+
+
+async def call_a_driver(scene, register):
+    scene.names["DATABASE"] = database = scene.directory / "websites.db"
+    await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
+    register(scene.manager)
+    await scene.until_status(lambda status: status["domain"] == "shop.test")
+    with closing(sqlite3.connect(database)) as connection:
+        assert [*connection.execute("SELECT * FROM domains")] == [(f"{scene.namespace}/shop", "shop.test")]
+
+
+async def check_each_object(scene, register):
+    pauses, known = scene.shorten_pauses(), set()
+    assert await scene.names["resolves"]("127.0.0.1")
+
+    async def resolves(domain):
+        return domain in known
+
+    scene.names["resolves"] = resolves
+    await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
+    register(scene.manager)
+    await scene.until_status(lambda status: status["conditions"][0]["status"] == "False" and len(pauses) > 3)
+    known.add("shop.test")
+    await scene.until_status(lambda status: status["conditions"][0]["status"] == "True")
+    assert set(pauses) == {300}
+
+
+async def count_all_objects(scene, register):
+    pauses = scene.shorten_pauses()
+    register(scene.manager, scene.namespace)
+    await scene.until(CONFIG_MAPS, lambda found: found["statistics"]["data"] == {"websites": "0"})
+    await scene.create(scene.websites, "shop", spec={})
+    await scene.until(CONFIG_MAPS, lambda found: found["statistics"]["data"] == {"websites": "1"})
+    assert set(pauses) == {60}
+
+
+async def react_to_another_kind(scene, register):
+    await scene.create(scene.websites, "shop", spec={"theme": "dark"})
+    register(scene.manager)
+    await scene.until_status(lambda status: status["conditions"][0]["reason"] == "ThemeMissing")
+    await scene.create(CONFIG_MAPS, "dark", data={"colour": "black"})
+    await scene.until_status(lambda status: status["colour"] == "black")
+    await scene.patch(CONFIG_MAPS, "dark", data={"colour": "navy"})
+    await scene.until_status(lambda status: status["colour"] == "navy")
+    await scene.cluster.delete(CONFIG_MAPS, "dark", namespace=scene.namespace)
+    await scene.until_status(lambda status: "colour" not in status)
+
+
+async def change_a_deployment(scene, register):
+    await scene.create(scene.websites, "shop", spec={"deployment": "web", "replicas": 0})
+    register(scene.manager)
+    labels = {"app": "web"}
+    pod = {"schedulerName": "none", "containers": [{"name": "web", "image": "web"}]}
+    spec = {
+        "replicas": 1,
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": pod},
+    }
+    await scene.create(DEPLOYMENTS, "web", labels=labels, spec=spec)
+    await scene.until(DEPLOYMENTS, lambda found: found["web"]["spec"]["replicas"] == 0)
+    metadata = (await scene.cluster.get(DEPLOYMENTS, "web", namespace=scene.namespace))["metadata"]
+    assert metadata["labels"] == labels | {"example.test/website": "shop"}
+    assert "ownerReferences" not in metadata
+
+
+async def write_to_another_namespace(scene, register):
+    scene.names["GATEWAY"] = gateway = scene.other_namespace
+    website = await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
+    route = f"route-{website['metadata']['uid']}"
+    register(scene.manager)
+    await scene.until(CONFIG_MAPS, lambda found: found[route]["data"] == {"domain": "shop.test"}, gateway)
+    await scene.cluster.delete(CONFIG_MAPS, route, namespace=gateway)
+    await scene.until(CONFIG_MAPS, lambda found: route in found, gateway)
+    await scene.cluster.delete(scene.websites, "shop", namespace=scene.namespace)
+    await scene.until(scene.websites, lambda found: not found)
+    await scene.until(CONFIG_MAPS, lambda found: route not in found, gateway)
+
+
+RECIPES = {
+    "howto/secrets: ask_the_server": read_a_secret,
+    "howto/secrets: keep_a_cache": follow_a_secret,
+    "howto/blocking: register": call_a_driver,
+    "howto/periodic: check_domains": check_each_object,
+    "howto/periodic: count_websites": count_all_objects,
+    "howto/other-kinds: register": react_to_another_kind,
+    "howto/others-objects: register": change_a_deployment,
+    "howto/other-namespace: register": write_to_another_namespace,
+}
