@@ -107,7 +107,7 @@ class Run:
         await self.writes.finish()
         if not self.writes.writes:
             return
-        # A connection that has died in silence is otherwise noticed after minutes, in which each run reads an old cache.
+        # A connection that has died in silence is otherwise noticed after 75 s, in which each run reads an old cache.
         halfway = asyncio.get_running_loop().call_later(SEEN_SECONDS / 2, self._reconnect, informers)
         try:
             async with asyncio.timeout(0.0 if self._skips_caches else SEEN_SECONDS) as self._unseen:

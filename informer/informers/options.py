@@ -34,8 +34,8 @@ class InformerOptions:
             get only what differs. Nothing else finds an event that was lost on the way.
         request_timeout: seconds that the server may take for a page of a list, or to open a watch. The 60 s and 10 s
             of `initial_list` grow in proportion.
-        watch_timeout: seconds after which the server is asked to end a watch, at random up to twice as long. A watch
-            that does not end is given up 30 s later, or sooner if the server's regular bookmarks stop.
+        watch_timeout: seconds after which the server is asked to end a watch, at random up to twice as long. Whatever
+            its length, a watch that is silent for about 75 s gets a new connection.
         max_bad: a LIST with more bad objects than this is refused; None for no limit. For the informers of a factory; a
             `Quarantine` of your own has `max_entries`.
         on_unhealthy: called with the `Health`, on the event loop, once the server has not confirmed the cache for

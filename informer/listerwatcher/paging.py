@@ -41,7 +41,7 @@ async def pages(
     Raises:
         ApiError: also when the server repeats itself; `name` stands for the source then, by default its resource.
     """
-    pager = Pager(source, name or str(source.resource))
+    pager = _Pager(source, name or str(source.resource))
     while True:
         page = await pager.fetch(options, on_item)
         yield page
@@ -51,7 +51,7 @@ async def pages(
 
 
 @define
-class Pager(Generic[T]):
+class _Pager(Generic[T]):
     """Fetches the pages of one LIST, and ends it if the server sends the same ones again and again (kubescape#3859)."""
 
     _source: ListerWatcher[T]
