@@ -134,6 +134,17 @@ ROWS = (
                 "At 10 s it is given up: a watch is behind.",
                 "s",
             ),
+            Panel(
+                "Writes",
+                (
+                    (
+                        f"sum by (resource, verb, outcome) (rate(informer_writes_total{SELECTED}[5m]))",
+                        "{{resource}} {{verb}} {{outcome}}",
+                    ),
+                ),
+                "In a cluster at rest, all are skipped. Steady writes mean a loop, or two programs that disagree.",
+                "ops",
+            ),
         ),
     ),
     Row(

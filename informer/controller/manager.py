@@ -38,6 +38,7 @@ from informer.core.tasks import TaskGroup, create_task
 from informer.health.probes import liveness, readiness
 from informer.informers.factory import InformerFactory
 from informer.informers.shared_informer import InformerOptions, SharedInformer
+from informer.listerwatcher.origin import origin_of
 
 _log = logging.getLogger("informer.controller")
 
@@ -338,6 +339,7 @@ class Manager:
             changed=changed,
             metrics=ControllerMetrics(self._registry, name),
         )
+        self._warn_of_another_cluster(name, informer)
         self._begin(controller)
         return controller
 
@@ -371,6 +373,17 @@ class Manager:
         if name in self._controllers:
             raise ValueError(f"manager {self.name} has a controller {name!r} already; give this one another name")
         return name
+
+    def _warn_of_another_cluster(self, name: str, informer: SharedInformer[Any]) -> None:
+        """No error: a program may copy objects between clusters, and one server may have two addresses."""
+        ours = server_of(self._api)
+        theirs = next((origin_of(scope.source).server for scope in informer.scopes.values()), "")
+        if ours and theirs and ours != theirs:
+            text = (
+                "controller %s: it reads %s from %s, but its writes go to %s, the cluster of manager %s, and so does each"
+                " context.delete. To write where it reads, give that cluster a Manager of its own"
+            )
+            _log.warning(text, name, informer.resource, theirs, ours, self.name)
 
     def task(self, function: Callable[[], Awaitable[object]], /, *, name: str = "") -> None:
         """Run a function while this process leads, such as one that follows a message queue.

@@ -152,9 +152,19 @@ class Run:
 
     def is_outdated(self, *, failed: bool) -> bool:
         """Something has changed that it has not read. After a failure its own writes do not count: they come with the retry."""
+        return bool(self._unread() - (self._written() if failed else set()))
+
+    def warn_of_loop(self, *, failed: bool) -> None:
+        """Log once if too many runs in a row have each caused the next by their own writes."""
+        history, unread, written = self.writes.history, self._unread(), self._written()
+        if failed or history.quarrels or not unread & written:
+            history.loop.runs = 0
+        elif unread <= written and (found := history.loop.add_run()):
+            self.writes.writer.warn_once(f"{self._name}: {found[0]}", (self._name, found[1]))
+
+    def _unread(self) -> set[tuple[str, str]]:
         obj = self.writes.object
-        read = {(obj.uid, obj.resource_version)} if obj else set()
-        return bool(self.changes - read - (self._written() if failed else set()))
+        return self.changes - {(obj.uid, obj.resource_version)} if obj else self.changes
 
     def _written(self) -> set[tuple[str, str]]:
         return {state for write in self.writes.writes for state in write.states}

@@ -185,6 +185,7 @@ class Runner(ABC):
         """Give a key back to the queue, and say how its run went."""
         outcome = run.outcome()
         history = writes.history
+        run.warn_of_loop(failed=isinstance(outcome, Exception))
         if quarrel := history.end_run(writes.object, outcome, self._backoff):
             self._reporter.slowed_down(item.key, quarrel)
         if not history.is_empty:

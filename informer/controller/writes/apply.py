@@ -11,6 +11,7 @@ from informer.controller.failures import DeletedError, replaced
 from informer.controller.writes import managed_fields, other_managers, ownership
 from informer.controller.writes.apply_request import ApplyRequest
 from informer.controller.writes.history import Record
+from informer.controller.writes.loops import Change
 from informer.controller.writes.merge_patch import encode
 from informer.controller.writes.owner_references import (
     Reference,
@@ -252,6 +253,8 @@ class Apply:
             managed_fields.fingerprint(after, wanted.manager, wanted.body),
             None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
         )
+        if before:
+            history.loop.changes.append(Change(resource, wanted.body, before, after))
         repeated = history.add(wanted.target, record)
         if repeated and repeated.uid != after.uid:
             history.quarrels.append(Quarrel.deleted_again(resource, self._key))

@@ -13,6 +13,7 @@ from attrs import Factory, define
 from informer.cache.backoff import RETRY_AFTER_CAP
 from informer.controller.failures import is_race
 from informer.controller.workqueue import Backoff
+from informer.controller.writes.loops import Loop
 from informer.controller.writes.quarrel import Quarrel, revision
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
@@ -67,12 +68,14 @@ class History:
     Attributes:
         uid: The uid of its object; empty without one.
         quarrels: The writes that the present run has had to repeat.
+        loop: The runs that have caused each other.
         races: How many runs in a row have failed because another writer was faster.
         deferred_owners: The uid of each object whose owner is still to be set, and that reference.
     """
 
     uid: str
     quarrels: list[Quarrel] = Factory(list)
+    loop: Loop = Factory(Loop)
     races: int = 0
     deferred_owners: dict[Target, tuple[str, Any]] = Factory(dict)
     _owners: dict[tuple[str, str], None] = Factory(dict)  # uids of an object and its owner, oldest first
@@ -132,7 +135,7 @@ class History:
         if self._wrote:
             self._earlier = self._current
         quarrels, now = self.quarrels, _now()
-        self._current, self._wrote, self.quarrels = {}, False, []
+        self._current, self._wrote, self.quarrels, self.loop.changes = {}, False, [], []
         if not quarrels:
             self._rest_until = min(self._rest_until, now)
             return ""

@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 from informer.controller.failures import DeletedError, is_gone, replaced
 from informer.controller.writes.conditions import Condition, merge_conditions
 from informer.controller.writes.history import Record
+from informer.controller.writes.loops import Change
 from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.merge_patch import encode, holds, replacing, touched
 from informer.controller.writes.owner_references import identity, references_of, safe_references
@@ -203,8 +204,10 @@ class Patch:
             run.history.add_owners(found)
         record = Record(digest, found.uid, futile_on=_futile_on(before, found, patch) if last and before else None)
         repeated = run.history.add(target, record)
-        if repeated and (compared := before or (verb != "patch_scale" and state)) and isinstance(compared, KubeObject):
-            run.history.quarrels += Quarrel.find(resource, patch, compared, found)
+        compared = before if verb == "patch_scale" else before or state
+        if isinstance(compared, KubeObject):
+            run.history.loop.changes.append(Change(resource, patch, compared, found))
+            run.history.quarrels += Quarrel.find(resource, patch, compared, found) if repeated else ()
         return found
 
     async def _to_compare(

@@ -51,17 +51,11 @@ class Quarrel:
         cls, resource: Resource, body: Mapping[str, Any], before: KubeObject, after: KubeObject, applied_by: str = ""
     ) -> list[Self]:
         """Describe the first field that a repeated write has changed, if there is one."""
-        if before.resource_version == after.resource_version:
-            return []
-        content = {name: value for name, value in body.items() if name not in {"apiVersion", "kind"}}
-        path = next(_changes(content, before.to_dict(), after.to_dict()), None)
+        path = next(changed_fields(body, before, after), None)
         if path is None:
             return []
-        if is_partial(before) and path[0] != "metadata":
-            path = path[:1]  # without the old values, every field looks changed
-        field = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)[1:]
         managers = managers_of(before, path)
-        text = f"{field!r} of {resource} {after.key} is changed back{_by(managers)}."
+        text = f"{field_text(path)!r} of {resource} {after.key} is changed back{_by(managers)}."
         if applied_by and set(managers) <= {applied_by}:
             text += " If several objects or controllers of this operator apply it, pass shared=True."
         return [cls(f"{text} {_watch(resource, after.key)}", after.uid if revision(before) != revision(after) else "")]
@@ -72,6 +66,21 @@ def revision(obj: KubeObject | QuarantinedObject) -> int:
     if obj.metadata.generation or not isinstance(obj, KubeObject):
         return obj.metadata.generation
     return hash(encode(obj.to_dict() | dict.fromkeys(("apiVersion", "kind", "metadata", "status"))))
+
+
+def changed_fields(body: Mapping[str, Any], before: KubeObject, after: KubeObject) -> Iterator[Path]:
+    """Yield the fields of a body that its write has changed."""
+    if before.resource_version == after.resource_version:
+        return
+    content = {name: value for name, value in body.items() if name not in {"apiVersion", "kind"}}
+    for path in _changes(content, before.to_dict(), after.to_dict()):
+        # Without the old values, every field looks changed.
+        yield path[:1] if is_partial(before) and path[0] != "metadata" else path
+
+
+def field_text(path: Path) -> str:
+    """Return a path as people write it: `spec.ports[0].name`."""
+    return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)[1:]
 
 
 def _changes(body: Any, before: Any, after: Any, path: Path = ()) -> Iterator[Path]:

@@ -367,3 +367,42 @@ async def test_a_copy_with_the_mark(server):
         await once(server, taking(adopt=False, owned=False))
     assert json.dumps(before["metadata"]["uid"]) in str(refusal.value)
     assert stored(server) == before
+
+
+@pytest.mark.parametrize("status", [400, 403, 422, 500])
+@pytest.mark.parametrize("applied_before", [False, True])
+async def test_a_refused_apply_takes_nothing(server, status, applied_before):
+    """When the body is refused, the fields should be their managers' again, so that an apply without the argument keeps them."""
+    await made_by_old(server)
+    if applied_before:
+        await once(server, taking(adopt=True))
+    before = stored(server)["metadata"]["managedFields"]
+
+    async def refuse_applies(exchange, proceed):
+        is_apply = "force" in exchange.request.query
+        await (faults.status_answer(status, "Refused", "no")(exchange, proceed) if is_apply else proceed())
+
+    rule = server.faults.add(match("patch"), refuse_applies, times=None)
+    with pytest.raises(ApiError, match=str(status)):
+        await once(server, taking("old", adopt=True), owning())
+    assert sum(map(is_take, server.requests)) == 2
+    assert [
+        (one["manager"], one["operation"], one["fieldsV1"]) for one in stored(server)["metadata"]["managedFields"]
+    ] == [(one["manager"], one["operation"], one["fieldsV1"]) for one in before]
+    server.faults.remove(rule)
+    await once(server, taking(adopt=True))
+    assert stored(server)["data"] == {"a": "b", "dropped": "1"}
+
+
+async def test_fields_that_cannot_be_given_back(server, caplog):
+    """When the server is away after the fields were taken, a warning should say that they are at risk."""
+    await made_by_old(server)
+
+    async def away_after_taking(exchange, proceed):
+        is_away = any(is_take(one) and one is not exchange.request for one in server.requests)
+        await (faults.Answer(503)(exchange, proceed) if is_away else proceed())
+
+    server.faults.add(match("patch"), away_after_taking, times=None)
+    with pytest.raises(ApiError, match="503"):
+        await once(server, taking("old", adopt=True))
+    assert "shop/c keeps the fields that were taken from ['old']" in caplog.text

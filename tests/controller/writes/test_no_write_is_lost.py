@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
+from unittest.mock import AsyncMock
 
 import pytest
+from prometheus_client import CollectorRegistry
 
-from informer.testing import match
-from tests.controller.operating import WEBSITES
+from informer import ApiError, InformerFactory, InformerOptions, Resource, checks
+from informer.testing import FakeApiServer, faults, match
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owning, website, writes
 from tests.controller.writes.judge import Judge
+
+DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
 
 
 def holding_events(server) -> asyncio.Event:
@@ -35,3 +40,146 @@ async def test_histories(server, seed):
         judge = Judge(api, WEBSITES, ["shop", "twin"], seed, holding_events(server))
         await judge.play(60)
     assert judge.counts["sent"] > judge.counts["refused"]
+
+
+@pytest.mark.parametrize("first", ["apply", "wrote", "no answer"])
+async def test_the_last_write_counts(server, first):
+    """When a run changes its object in any way and then patches it back, the patch should be sent."""
+    server.create(WEBSITES, website() | {"metadata": {"name": "a", "namespace": "shop", "labels": {"state": "idle"}}})
+    busy = {"metadata": {"name": "a", "labels": {"state": "busy"}}}
+
+    async def stored_in_silence(exchange, _proceed):
+        server.patch(WEBSITES, "a", busy, namespace="shop")
+        await faults.Answer(504)(exchange, _proceed)
+
+    async def act(_, context):
+        with server.drop_events():
+            if first == "apply":
+                await context.apply(WEBSITES, busy)
+            elif first == "wrote":
+                context.wrote(WEBSITES, server.patch(WEBSITES, "a", busy, namespace="shop"))
+            else:
+                server.faults.add(match("patch"), stored_in_silence)
+                with pytest.raises(ApiError, match="504"):
+                    await context.patch(busy)
+            await context.patch({"metadata": {"labels": {"state": "idle"}}})
+
+    await once(server, act)
+    assert server.objects(WEBSITES)[0]["metadata"]["labels"] == {"state": "idle"}
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"adopt": False}, {"owned": False, "adopt": False}, {"shared": True, "adopt": False}], ids=str
+)
+async def test_a_restart(server, options):
+    """When an operator restarts, it should send only the applies that change something, and count the others as skipped."""
+    server.create(WEBSITES, website())
+    registry = CollectorRegistry()
+
+    async def restart(**data):
+        async def reconcile(_, context):
+            await context.apply(CONFIG_MAPS, config_map() | {"data": data}, **options)
+
+        before = len(writes(server))
+        async with operating(server, reconcile, owning(), manager={"options": InformerOptions(registry=registry)}):
+            await asyncio.sleep(1)
+        return len(writes(server)) - before
+
+    def count(outcome):
+        labels = {"manager": "websites", "resource": "configmaps.v1", "verb": "apply", "outcome": outcome}
+        return registry.get_sample_value("informer_writes_total", labels)
+
+    assert await restart(a="1", b="1") == 1
+    skipped = count("skipped") or 0
+    server.patch(CONFIG_MAPS, "c", {"data": {"note": "by a person"}}, namespace="shop")
+    assert (await restart(a="1", b="1"), count("skipped") - skipped) == (0, 1)
+    assert [await restart(a="2", b="1"), await restart(a="2"), await restart(a="2", note="by a person")] == [1, 1, 1]
+    server.faults.add(match("patch"), faults.status_answer(403, "Forbidden", "no"))
+    await restart(a="3")
+    assert (count("sent"), count("refused")) == (5, 1)
+
+
+@pytest.mark.parametrize("cached", [True, False])
+async def test_patch_object(server, cached):
+    """When another object is patched, it should never be created, and a patch that a cache shows to hold is not sent."""
+    server.add_resource(DEPLOYMENTS)
+    server.create(WEBSITES, website())
+    server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "other"}, "spec": {"replicas": 1}})
+    patches = {
+        "": {"spec": {"paused": True}},
+        "status": {"status": {"replicas": 1}},
+        "scale": {"spec": {"replicas": 3}},
+    }
+
+    async def act(_, context):
+        for subresource, patch in patches.items():
+            for _ in range(2):
+                await context.patch_object(DEPLOYMENTS, "d", patch, namespace="other", subresource=subresource)
+                await asyncio.sleep(0.1)
+        assert len(writes(server)) == (3 if cached else 6)
+        for subresource, patch in patches.items():
+            with pytest.raises(ApiError, match="404"):
+                await context.patch_object(DEPLOYMENTS, "d", patch, subresource=subresource)
+        for subresource, text in (("status", "has the form"), ("scale", "has the form"), ("log", "must be")):
+            with pytest.raises(ValueError, match=text):
+                await context.patch_object(DEPLOYMENTS, "d", {"replicas": 1}, subresource=subresource)
+
+    await once(server, act, owning(DEPLOYMENTS if cached else CONFIG_MAPS))
+    (found,) = server.objects(DEPLOYMENTS)
+    assert (found["spec"], found["status"]) == ({"paused": True, "replicas": 3}, {"replicas": 1})
+
+
+async def test_a_scale_is_awaited(server):
+    """When a run has scaled an object that a selector follows, the next run should see that, however late the cache is."""
+    server.add_resource(DEPLOYMENTS)
+    server.create(WEBSITES, website())
+    server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "shop", "labels": {"a": "b"}}, "spec": {}})
+    flowing, seen = holding_events(server), []
+    flowing.set()
+
+    async def reconcile(_, context):
+        seen.append(manager.factory.informer(DEPLOYMENTS, label_selector="a=b").lister.get("shop/d")["spec"])
+        if len(seen) == 1:
+            flowing.clear()
+            asyncio.get_running_loop().call_later(2, flowing.set)
+            await context.patch_object(DEPLOYMENTS, "d", {"spec": {"replicas": 3}}, subresource="scale")
+            controller.add("shop/a")
+
+    async with operating(server, reconcile, owning(DEPLOYMENTS, label_selector="a=b")) as (manager, controller):
+        await asyncio.sleep(5)
+    assert seen[1:] == [{"replicas": 3}]
+
+
+@pytest.mark.parametrize("subresource", ["", "status"])
+async def test_patch_of_an_object_made_anew(server, subresource):
+    """When the object in the cache was deleted and created again, a patch should leave the new one alone."""
+    for name in "ab":
+        server.create(WEBSITES, website(name))
+
+    async def reconcile(obj, context):
+        if obj.name == "a":
+            with server.drop_events():
+                server.delete(WEBSITES, "b", namespace="shop")
+                server.create(WEBSITES, website("b"))
+            with pytest.raises(ApiError, match="created again"):
+                await context.patch_object(WEBSITES, "b", {subresource or "spec": {"x": 1}}, subresource=subresource)
+            done.append(obj.name)
+
+    done = []
+    async with operating(server, reconcile):
+        await asyncio.sleep(1)
+    found = server.get(WEBSITES, "b", namespace="shop")
+    assert (done, found["spec"], found.get("status")) == (["a"], {"domain": "b.test"}, None)
+
+
+async def test_an_informer_of_another_cluster(server, caplog):
+    """When a controller reads from another server than the manager's, it should say where its writes go; else nothing."""
+    async with FakeApiServer([WEBSITES]) as other:
+        for source, lines in ((server, 0), (other, 1)):
+            async with source.api_client() as api, InformerFactory(api) as factory:
+                async with operating(server, AsyncMock()) as (manager, _):
+                    manager.controller(
+                        factory.informer(WEBSITES, checks=[checks.duration("spec.x")]), AsyncMock(), name="x"
+                    )
+            assert len(caplog.messages) == lines
+        assert f"from {other.url}, but its writes go to {server.url}" in caplog.text

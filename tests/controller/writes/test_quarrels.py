@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from eviction import Requeue
 from informer.controller import Backoff, Condition
 from informer.testing import StatusError, match
 from tests.controller.operating import (
@@ -240,3 +241,44 @@ async def test_twenty_runs_a_second(server):
         await asyncio.sleep(5)
     assert len(times) == 51
     assert all(late - early > 1 for early, late in zip(times, times[20:], strict=False))
+
+
+LOOPS = {
+    "status": (lambda context: context.patch_status({"ok": True, "lastChecked": now()}), "'status.lastChecked' of web"),
+    "condition": (
+        lambda context: context.patch_status({}, Condition("Ready", True, "Up", f"at {now()}")),
+        "'status.conditions[0].message'",
+    ),
+    "child": (
+        lambda context: context.apply(CONFIG_MAPS, config_map(context.object.name, annotations={"at": str(now())})),
+        "'metadata.annotations.at' of configmaps",
+    ),
+}
+
+
+@pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
+async def test_runs_that_cause_each_other(server, caplog, write, text):
+    """When each run writes a new value, one warning for all objects should name the field and the cure, and slow nothing down."""
+    server.create(WEBSITES, website("b"))
+
+    async def reconcile(_, context):
+        await write(context)
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(1.6)
+    (line,) = caplog.messages
+    assert text in line
+    assert "changed=" in line
+    assert len(writes(server)) >= 60
+
+
+async def test_a_new_value_by_the_clock(server, caplog):
+    """When a new value causes no run, as the cure has it, it should not warn however often it is written."""
+
+    async def reconcile(_, context):
+        await context.patch_status({"lastChecked": now()})
+        return Requeue.after(1)
+
+    async with operating(server, reconcile, changed=lambda obj: obj["spec"]):
+        await asyncio.sleep(25)
+    assert (20 < len(writes(server)) < 30, caplog.text) == (True, "")

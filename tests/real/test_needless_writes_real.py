@@ -1,0 +1,232 @@
+"""The real server judges which writes are needless, and what becomes of rewritten `managedFields`."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import json
+import os
+import random
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from informer import ApiError, KubeObject, Resource
+from informer.client.http.single_request import request
+from informer.controller.writes.managed_fields import holds_exactly
+from tests.controller.operating import CONFIG_MAPS
+from tests.controller.writes.judge import APPLY, Judge
+from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.shop import DEPLOYMENTS, SERVICES
+from tests.real.test_writes_real import OWNERS, during_a_run
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+EXAMPLES = int(os.environ.get("INFORMER_FAULT_EXAMPLES", "0"))
+AUTOSCALERS = Resource("autoscaling", "v2", "horizontalpodautoscalers", kind="HorizontalPodAutoscaler")
+
+
+@pytest.mark.parametrize("seed", range(2, 2 + (EXAMPLES or 5)))
+async def test_histories(core: Cluster, seed):
+    """When writes of every kind meet other writers and restarts, it should end as if each had been sent."""
+    widgets = await core.widgets()
+    judge = Judge(core.client, widgets, [await core.namespace(), await core.namespace()], seed)
+    await judge.play(50)
+    assert judge.counts["sent"] > judge.counts["refused"]
+
+
+CONTAINER = {
+    "name": "web",
+    "image": "web:1",
+    "args": ["a", "b"],
+    "env": [{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)"}],
+    "ports": [{"containerPort": 53}, {"containerPort": 53, "protocol": "UDP"}],
+    "resources": {"limits": {"cpu": "500m"}},
+}
+POD = {"containers": [CONTAINER, {"name": "log", "image": "log:1"}], "nodeSelector": {"a": "b", "c": "d"}}
+# A body, and what another manager applies beside it.
+BODIES = {
+    DEPLOYMENTS: (
+        {
+            "metadata": {"labels": {"a": "b"}},
+            "spec": {
+                "replicas": 0,
+                "paused": True,
+                "selector": {"matchLabels": {"a": "b"}},
+                "template": {"metadata": {"labels": {"a": "b", "c": "d"}}, "spec": POD},
+            },
+        },
+        {"spec": {"template": {"spec": {"containers": [{"name": "web", "env": [{"name": "C", "value": "3"}]}]}}}},
+    ),
+    SERVICES: (
+        {
+            "metadata": {"annotations": {"a": "b"}},
+            "spec": {"selector": {"a": "b"}, "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]},
+        },
+        {"metadata": {"annotations": {"a": "b", "c": "d"}}},
+    ),
+    CONFIG_MAPS: ({"metadata": {"labels": {}}, "data": {"a": "1", "b": ""}}, {"metadata": {"labels": {"a": "b"}}}),
+    None: (
+        {"metadata": {}, "spec": {"on": True, "size": 1, "list": [1, {"a": 2}], "map": {"a": {"b": "c"}}, "empty": {}}},
+        {"spec": {"size": 1, "other": 2}},
+    ),
+}
+
+
+def places(value: Any, above: tuple[Any, ...] = ()):
+    members = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
+    for step, inner in members:
+        yield (*above, step)
+        yield from places(inner, (*above, step))
+
+
+def at(value: Any, place) -> Any:
+    for step in place:
+        value = value[step]
+    return value
+
+
+def mutations(body: Any, stored: Any):
+    """Yield the body with each value removed, emptied and changed, and with each further value that the object has."""
+    for *above, last in (place for place in places(body) if place != ("metadata",)):
+        value = at(body, (*above, last))
+        changed = {list: lambda: value[::-1], dict: lambda: value | {"x": "y"}, bool: lambda: int(value)}  # noqa: B023
+        for new in (..., None, type(value)(), changed.get(type(value), lambda: value + type(value)(1))()):  # noqa: B023
+            mutated = copy.deepcopy(body)
+            at(mutated, above)[last] = new
+            if new is ...:
+                del at(mutated, above)[last]
+            yield mutated
+    known = set(places(body))
+    for *above, last in places({name: stored[name] for name in body}):
+        is_new = (*above, last) not in known and tuple(above) in known and above != ["metadata"]
+        if is_new and isinstance(last, str):
+            mutated = copy.deepcopy(body)
+            at(mutated, above)[last] = at(stored, (*above, last))
+            yield mutated
+
+
+@pytest.mark.parametrize("resource", BODIES, ids=lambda one: one.kind if one else "Widget")
+async def test_needless_applies(cluster: Cluster, resource):
+    """When an object seems to show that a body holds, the dry run of that apply should change nothing, managers included."""
+    body, theirs = BODIES[resource]
+    if resource is None or not cluster.serves_core:
+        body, theirs = BODIES[None] if resource is None else ({"metadata": {}, "spec": body}, {"spec": theirs})
+        resource = await cluster.widgets()
+    path, verdicts = resource.path(await cluster.namespace(), "x"), Counter()
+
+    def named(body):
+        head = {"apiVersion": resource.api_version, "kind": resource.kind}
+        return head | body | {"metadata": body.get("metadata", {}) | {"name": "x"}}
+
+    async def apply(body, manager="ours", **query):
+        query |= {"fieldManager": manager, "force": "true"}
+        text = json.dumps(named(body)).encode()
+        answer = await request(cluster.client, "PATCH", path, body=text, content_type=APPLY, query=query, timeout=60)
+        return json.loads(answer)
+
+    def content(obj):
+        """Without what the controller of Deployments writes meanwhile."""
+        metadata = obj["metadata"]
+        applied = {one["manager"]: one["fieldsV1"] for one in metadata["managedFields"] if one["operation"] == "Apply"}
+        annotations = {k: v for k, v in metadata.get("annotations", {}).items() if not k.startswith("deployment.")}
+        return obj.get("spec"), obj.get("data"), metadata.get("labels"), annotations, applied
+
+    def holds(stored, body):
+        return holds_exactly(KubeObject.parse(json.dumps(stored).encode()), "ours", resource.api_version, named(body))
+
+    async def judge(stored):
+        for mutated in (body, *mutations(body, stored)):
+            verdicts[holds(stored, mutated)] += 1
+            if holds(stored, mutated):
+                assert content(await apply(mutated, dryRun="All")) == content(stored), mutated
+
+    alone = await apply(body)
+    assert holds(alone, body) or resource == CONFIG_MAPS  # an empty map is not stored, which leaves a doubt
+    await judge(alone)
+    await judge(await apply(theirs, "theirs"))
+    others = [*mutations(body, alone)]
+    for earlier in random.Random(1).sample(others, min(len(others), EXAMPLES or 6)):
+        try:
+            await judge(await apply(earlier))
+        except ApiError as error:
+            assert error.status in {400, 422, 500}
+    assert verdicts[False] > verdicts[True]
+
+
+@pytest.fixture
+async def namespace(core: Cluster) -> str:
+    name = await core.namespace()
+    await core.create(OWNERS, {"metadata": {"name": "a", "namespace": name}, "spec": {}})
+    return name
+
+
+async def test_a_refused_apply_takes_nothing(core: Cluster, namespace):
+    """When the server refuses a body with take_fields_of, a later apply without that argument should keep a person's key."""
+    made = {"metadata": {"name": "c"}, "data": {"mine": "1"}}
+    await core.request("POST", f"{CONFIG_MAPS.path(namespace)}?fieldManager=person", made)
+    async with during_a_run(core.client, OWNERS, namespace) as (context, _):
+        with pytest.raises(ApiError, match="422"):
+            await context.apply(CONFIG_MAPS, made | {"data": {"no key": "1"}}, adopt=True, take_fields_of=["person"])
+        found = await context.apply(CONFIG_MAPS, made | {"data": {"a": "1"}}, adopt=True)
+    assert found["data"] == {"mine": "1", "a": "1"}
+
+
+async def test_fields_of_another_version(core: Cluster, namespace):
+    """When the other manager wrote in a version that names a field differently, taking its fields should remove that one too."""
+    spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
+    old = {"metadata": {"name": "h", "labels": {"a": "b"}}, "spec": spec | {"targetCPUUtilizationPercentage": 33}}
+    path = f"/apis/autoscaling/v1/namespaces/{namespace}/horizontalpodautoscalers?fieldManager=old"
+    await core.request("POST", path, old)
+    async with during_a_run(core.client, OWNERS, namespace) as (context, _):
+        body = {"metadata": {"name": "h"}, "spec": spec}
+        found = await context.apply(AUTOSCALERS, body, adopt=True, take_fields_of=["old"])
+    assert found["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"] == 80  # the default
+    assert (found.metadata.labels, len(found.metadata.owner_references)) == ({}, 1)
+    entries = [one for one in found["metadata"]["managedFields"] if not one.get("subresource")]
+    assert [(one["manager"], one["apiVersion"]) for one in entries] == [("shop", "autoscaling/v2")]
+
+
+async def test_a_removed_version(cluster: Cluster, caplog):
+    """When an entry names a version that the CRD has lost, an apply should work all the same, and that manager keep its fields."""
+    widgets, namespace = await cluster.widgets(), await cluster.namespace()
+    name, old = f"widgets.{widgets.group}", Resource(widgets.group, "v1alpha1", "widgets", kind="Widget")
+    (current,) = (await cluster.get(CRDS, name))["spec"]["versions"]
+    await cluster.patch(CRDS, name, {"spec": {"versions": [current, current | {"name": "v1alpha1", "storage": False}]}})
+    await cluster.served(old)
+    await cluster.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {"a": 1}})
+    await cluster.patch(old, "w", {"metadata": {"labels": {"a": "b"}}}, namespace=namespace)
+    await cluster.patch(CRDS, name, {"spec": {"versions": [current]}})
+    body = {"apiVersion": widgets.api_version, "kind": "Widget", "metadata": {"name": "w"}, "spec": {"b": 2}}
+
+    async def is_broken() -> bool:
+        options = {"content_type": APPLY, "query": {"fieldManager": "x", "dryRun": "All"}, "timeout": GIVE_UP_SECONDS}
+        try:
+            await request(
+                cluster.client, "PATCH", widgets.path(namespace, "w"), body=json.dumps(body).encode(), **options
+            )
+        except ApiError as error:
+            print(error)
+            return error.status == 500
+        return False
+
+    async with asyncio.timeout(20):
+        await wait_until(is_broken)
+    async with during_a_run(cluster.client, widgets, namespace) as (context, _):
+        found = await context.apply(widgets, body)
+    assert (found["spec"], found.metadata.labels) == ({"a": 1, "b": 2}, {"a": "b"})
+    assert "f:labels" in json.dumps(found["metadata"]["managedFields"])
+    assert f"name {old.api_version}, which the server no longer has" in caplog.text
+
+
+async def test_scale_and_status_of_another_object(core: Cluster, namespace):
+    """When a run patches the scale and the status of another object, the server should take both, with or without a cache."""
+    body = BODIES[DEPLOYMENTS][0]
+    await core.create(DEPLOYMENTS, body | {"metadata": {"name": "d", "namespace": namespace}})
+    for number, cached in enumerate([(), (DEPLOYMENTS,)], start=1):
+        async with during_a_run(core.client, OWNERS, namespace, *cached) as (context, _):
+            await context.patch_object(DEPLOYMENTS, "d", {"spec": {"replicas": number}}, subresource="scale")
+            status = {"status": {"collisionCount": number}}
+            found = await context.patch_object(DEPLOYMENTS, "d", status, subresource="status")
+            assert (found["spec"]["replicas"], found["status"]["collisionCount"]) == (number, number)
