@@ -1,4 +1,4 @@
-"""One operator beside the same in kopf, and beside the first release; each on a real API server of its own."""
+"""One operator beside the same in kopf, each on a real API server of its own."""
 
 from __future__ import annotations
 
@@ -9,41 +9,38 @@ import importlib.util
 import json
 import os
 import platform
-import shutil
 import time
 from pathlib import Path
 from typing import Any
 
 from tests import controlplane
-from tests.bench.operators import beside_kopf, instructions
+from tests.bench.operators import beside_kopf
 from tests.bench.report import put_into
+
+SCENES = {"config-map": ("A ConfigMap", [1000, 10000]), "workload": ("A Deployment and a Service", [1000])}
+"""The children of a Website, and the usual numbers of Websites."""
 
 
 def document(results: dict[str, Any]) -> str:
-    parts = []
-    if "kopf" in results:
-        parts += ["\n".join(beside_kopf.table(results["kopf"])), results["machine"]]
-    if "instructions" in results:
-        parts += ["\n".join(instructions.table(results["instructions"]))]
-    return "\n\n".join(parts)
+    tables = [beside_kopf.table(title, results[scene]) for scene, (title, _) in SCENES.items() if scene in results]
+    return "\n\n".join([*map("\n".join, tables), results["machine"]])
 
 
-def run(out: Path, parts: list[str], sizes: list[int], against: str) -> None:
+def run(out: Path, scenes: list[str], sizes: list[int] | None) -> None:
     """Measure, and write the figures into a directory, and into its page if it has one."""
     file, page = out / "performance-operators.json", out / "performance.md"
     results = json.loads(file.read_text()) if file.exists() else {}
-    if "kopf" in parts:
-        for size in sizes:
-            both = {program: asyncio.run(beside_kopf.measure(program, size)) for program in beside_kopf.PROGRAMS}
-            print(size, both, flush=True)
-            results.setdefault("kopf", {})[str(size)] = both
-        loads = [cost["load"] for both in results["kopf"].values() for one in both.values() for cost in one.values()]
-        results["machine"] = (
-            f"One run on {os.cpu_count()} cores, which the API server shares; load average {min(loads)} to {max(loads)};"
-            f" Python {platform.python_version()}, kopf {importlib.metadata.version('kopf')}; {time.strftime('%Y-%m-%d')}."
-        )
-    if "instructions" in parts:
-        results["instructions"] = {commit: asyncio.run(instructions.measure(commit)) for commit in (against, "")}
+    for scene in scenes:
+        for size in sizes or SCENES[scene][1]:
+            both = {program: asyncio.run(beside_kopf.measure(program, size, scene)) for program in beside_kopf.PROGRAMS}
+            print(scene, size, both, flush=True)
+            results.setdefault(scene, {})[str(size)] = both
+    measured = [one for scene in SCENES for both in results.get(scene, {}).values() for one in both.values()]
+    loads = [cost["load"] for one in measured for cost in one.values()]
+    results["machine"] = (
+        f"One run on {os.cpu_count()} cores, which the API server shares; load average {min(loads)} to {max(loads)};"
+        f" Python {platform.python_version()}, kopf {importlib.metadata.version('kopf')}; {time.strftime('%Y-%m-%d')}."
+    )
     out.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps(results, indent=1) + "\n")
     if page.exists():
@@ -53,25 +50,19 @@ def run(out: Path, parts: list[str], sizes: list[int], against: str) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.bench.operators", description=__doc__)
-    parser.add_argument("--part", action="append", choices=["kopf", "instructions"], help="default: kopf")
-    parser.add_argument(
-        "--objects", action="append", type=int, metavar="N", help="beside kopf; default: 1000 and 10000"
-    )
-    parser.add_argument("--against", default="c0b7acd", metavar="COMMIT", help="for the instructions")
+    parser.add_argument("--scene", action="append", choices=SCENES, help="default: all")
+    parser.add_argument("--objects", action="append", type=int, metavar="N", help="default: those of the page")
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
     parser.add_argument("--if-possible", action="store_true", help="exit with 0 if a program is missing")
     options = parser.parse_args()
-    parts = options.part or ["kopf"]
     if min(options.objects or [2]) < 1:
         parser.error("--objects is at least 1")
     try:
         if platform.system() != "Linux":
             raise controlplane.MissingProgramError("they need Linux")
-        if "kopf" in parts and not importlib.util.find_spec("kopf"):
+        if not importlib.util.find_spec("kopf"):
             raise controlplane.MissingProgramError("install kopf")
-        if "instructions" in parts and not shutil.which("valgrind"):
-            raise controlplane.MissingProgramError("install valgrind")
         controlplane.find_programs()
     except controlplane.MissingProgramError as why:
         parser.exit(0 if options.if_possible else 2, f"Operators are not measured: {why}.\n")
-    run(options.out, parts, options.objects or [1000, 10000], options.against)
+    run(options.out, options.scene or [*SCENES], options.objects)

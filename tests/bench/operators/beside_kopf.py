@@ -16,10 +16,10 @@ PROGRAMS = {"with_informer": "this", "with_kopf": "kopf"}
 
 
 async def _cost(
-    cluster: Cluster, program: str, objects: int, done: Callable[[Operator], Awaitable[object]]
+    cluster: Cluster, program: str, objects: int, scene: str, done: Callable[[Operator], Awaitable[object]]
 ) -> dict[str, float]:
     before, began = await requests(cluster), time.monotonic()
-    async with running(cluster, program, objects) as operator:
+    async with running(cluster, program, objects, scene) as operator:
         await done(operator)
         seconds = time.monotonic() - began
         await operator.rests()
@@ -32,7 +32,7 @@ async def _cost(
         }
 
 
-async def measure(program: str, objects: int) -> dict[str, Any]:
+async def measure(program: str, objects: int, scene: str) -> dict[str, Any]:
     """Measure one program on a server of its own."""
     ready, all_ready = set(), asyncio.Event()
 
@@ -51,7 +51,7 @@ async def measure(program: str, objects: int) -> dict[str, Any]:
 
     async with new_server() as cluster:
         await create_websites(cluster, range(objects, objects + 1))
-        async with running(cluster, program, 1) as operator:  # writes the bytecode
+        async with running(cluster, program, 1, scene) as operator:  # writes the bytecode
             await operator.handled_all()
             await cluster.delete(WEBSITES, f"site-{objects}", namespace="default")
             await wait_until(is_empty)
@@ -59,12 +59,12 @@ async def measure(program: str, objects: int) -> dict[str, Any]:
         async with InformerFactory(cluster.client) as factory:
             factory.informer(WEBSITES).add_handler(on_update=see)
             await factory.wait_for_sync(timeout=120)
-            new = await _cost(cluster, program, objects, until_ready)
-        return {"new": new, "restart": await _cost(cluster, program, objects, Operator.handled_all)}
+            new = await _cost(cluster, program, objects, scene, until_ready)
+        return {"new": new, "restart": await _cost(cluster, program, objects, scene, Operator.handled_all)}
 
 
-def table(results: dict[str, dict[str, Any]]) -> list[str]:
-    lines = ["| this / kopf | seconds | CPU seconds | × kopf's CPU | peak memory, MB | requests |"]
+def table(children: str, results: dict[str, dict[str, Any]]) -> list[str]:
+    lines = [f"| {children}: this / kopf | seconds | CPU seconds | × kopf's CPU | peak memory, MB | requests |"]
     lines += ["| --- | --: | --: | --: | --: | --: |"]
     for objects, both in sorted(results.items(), key=lambda item: int(item[0])):
         for phase, name in (("new", "{:,} new objects, until all are Ready"), ("restart", "a restart with {:,}")):

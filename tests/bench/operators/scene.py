@@ -7,7 +7,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -58,9 +58,9 @@ async def create_websites(cluster: Cluster, numbers: range) -> None:
 
 
 async def requests(cluster: Cluster) -> int:
-    """Return the server's own count of the requests for Websites and ConfigMaps, watches aside."""
+    """Return the server's own count of the requests for Websites and their children, watches aside."""
     lines = re.findall(r"^apiserver_request_total\{(.*)\} (\S+)$", await cluster.metrics(), re.MULTILINE)
-    ours = re.compile(r'resource="(websites|configmaps)".*verb="(?!WATCH)')
+    ours = re.compile(r'resource="(websites|configmaps|deployments|services)".*verb="(?!WATCH)')
     return sum(int(float(count)) for labels, count in lines if ours.search(labels))
 
 
@@ -91,18 +91,16 @@ class Operator:
 
 
 @asynccontextmanager
-async def running(
-    cluster: Cluster, program: str, objects: int, *, library: Path = ROOT, under: Sequence[str] = ()
-) -> AsyncIterator[Operator]:
+async def running(cluster: Cluster, program: str, objects: int, scene: str) -> AsyncIterator[Operator]:
     """Run `with_informer` or `with_kopf`, with bytecode as in a good image."""
     environment = os.environ | {
         "KUBECONFIG": str(cluster.kubeconfig),
-        "PYTHONPATH": str(library),
+        "PYTHONPATH": str(ROOT),
         "PYTHONDONTWRITEBYTECODE": "",
         "PYTHONPYCACHEPREFIX": str(ROOT / "build/bench/bytecode"),
         "PYTHONHASHSEED": "0",
     }
-    command = [*under, sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects)]
+    command = [sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects), scene]
     process = await asyncio.create_subprocess_exec(*command, env=environment, stdout=subprocess.PIPE)
     async with within(process, GIVE_UP_SECONDS):
         yield Operator(process)

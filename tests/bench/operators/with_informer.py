@@ -1,19 +1,25 @@
-"""It uses only what the first release had, so that the releases can be compared."""
+"""The operator of the benchmark. Its arguments are the number of Websites and the scene."""
 
 import asyncio
 import sys
+
+from children import SCENES
 
 from informer import Resource
 from informer.controller import Condition, Manager
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
-CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
+children = SCENES[sys.argv[2]]
+RESOURCES = {
+    plural: Resource(*version.rpartition("/")[::2], plural, kind=kind) for version, kind, plural, _ in children("", "")
+}
 handled = set()
 
 
 async def reconcile(website, context):
     domain = website["spec"]["domain"]
-    await context.apply(CONFIG_MAPS, {"metadata": {"name": website.name}, "data": {"domain": domain}})
+    for _, _, plural, body in children(website.name, domain):
+        await context.apply(RESOURCES[plural], body)
     await context.patch_status({"domain": domain}, Condition("Ready", True, "Published"))
     if website.name not in handled:
         handled.add(website.name)
@@ -27,8 +33,10 @@ async def clean_up(_website, _context):
 
 async def main():
     async with Manager("websites", leader_election=False, port=None) as manager:
-        websites, config_maps = (manager.factory.informer(one, namespace="default") for one in (WEBSITES, CONFIG_MAPS))
-        manager.controller(websites, reconcile).owns(config_maps).finalizer("example.test/domain", clean_up)
+        websites, *owned = (
+            manager.factory.informer(one, namespace="default") for one in (WEBSITES, *RESOURCES.values())
+        )
+        manager.controller(websites, reconcile).owns(*owned).finalizer("example.test/domain", clean_up)
         await manager.run()
 
 

@@ -1,4 +1,4 @@
-"""As cheap as kopf gets: no Events, no peering, no log, no models, and no watch of the ConfigMaps."""
+"""As cheap as kopf gets: no Events, no peering, no log, no models, and no watch of the children."""
 
 import json
 import os
@@ -6,9 +6,11 @@ import sys
 from datetime import UTC, datetime
 
 import kopf
+from children import SCENES
 from kubernetes_asyncio import config
 
 WEBSITES = ("example.test", "v1", "websites")
+children = SCENES[sys.argv[2]]
 handled = set()
 
 
@@ -27,18 +29,19 @@ async def disconnect(memo, **_):
 @kopf.on.update(*WEBSITES)
 @kopf.on.resume(*WEBSITES)
 async def publish(name, spec, status, patch, memo, **_):
-    body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"domain": spec["domain"]}}
-    kopf.adopt(body)
-    answer = await memo.api.call_api(
-        f"/api/v1/namespaces/default/configmaps/{name}",
-        "PATCH",
-        query_params=[("fieldManager", "websites"), ("force", "true")],
-        header_params={"Content-Type": "application/apply-patch+yaml; charset=utf-8"},
-        body=json.dumps(body).encode(),
-        _preload_content=False,
-    )
-    await answer.read()
-    answer.raise_for_status()
+    for version, kind, plural, child in children(name, spec["domain"]):
+        body = {"apiVersion": version, "kind": kind} | child
+        kopf.append_owner_reference(body)
+        answer = await memo.api.call_api(
+            f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/default/{plural}/{name}",
+            "PATCH",
+            query_params=[("fieldManager", "websites"), ("force", "true")],
+            header_params={"Content-Type": "application/apply-patch+yaml; charset=utf-8"},
+            body=json.dumps(body).encode(),
+            _preload_content=False,
+        )
+        await answer.read()
+        answer.raise_for_status()
     if status.get("domain") != spec["domain"]:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         ready = {"type": "Ready", "status": "True", "reason": "Published", "lastTransitionTime": now}
