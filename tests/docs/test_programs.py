@@ -42,6 +42,7 @@ ELSEWHERE = {
     **dict.fromkeys(RECIPES, "tests/docs/recipes.py"),
     "tutorial: *": "tests/docs/test_tutorial.py",
     "writes: deploy": "tests/real/test_moving_in_real.py",
+    "writes: *": "tests/docs/test_writes.py",
     "eviction: run": "tests/examples/test_examples.py",
     "howto/certificates: renew": "tests/security/renewing.py",
     "howto/from-kopf: seen": "tests/docs/test_kopf.py",
