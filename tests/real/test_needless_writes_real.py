@@ -11,13 +11,14 @@ from collections import Counter
 from typing import Any
 
 import pytest
+from attrs import evolve
 
 from informer import ApiError, KubeObject, Resource
 from informer.client.http.single_request import request
 from informer.controller.writes.managed_fields import holds_exactly
 from tests.controller.operating import CONFIG_MAPS
 from tests.controller.writes.judge import APPLY, Judge
-from tests.real.clusters import CRDS, GIVE_UP_SECONDS, Cluster, wait_until
+from tests.real.clusters import CRDS, GIVE_UP_SECONDS, MERGE, Cluster, wait_until
 from tests.real.shop import DEPLOYMENTS, SERVICES
 from tests.real.test_writes_real import OWNERS, during_a_run
 
@@ -41,7 +42,7 @@ CONTAINER = {
     "image": "web:1",
     "args": ["a", "b"],
     "env": [{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)"}],
-    "ports": [{"containerPort": 53}, {"containerPort": 53, "protocol": "UDP"}],
+    "ports": [{"containerPort": 53, "protocol": "TCP"}, {"containerPort": 53, "protocol": "UDP"}],
     "resources": {"limits": {"cpu": "500m"}},
 }
 POD = {"containers": [CONTAINER, {"name": "log", "image": "log:1"}], "nodeSelector": {"a": "b", "c": "d"}}
@@ -62,7 +63,10 @@ BODIES = {
     SERVICES: (
         {
             "metadata": {"annotations": {"a": "b"}},
-            "spec": {"selector": {"a": "b"}, "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]},
+            "spec": {
+                "selector": {"a": "b"},
+                "ports": [{"port": port, "name": f"p{port}", "protocol": "TCP"} for port in (80, 81)],
+            },
         },
         {"metadata": {"annotations": {"a": "b", "c": "d"}}},
     ),
@@ -99,9 +103,9 @@ def mutations(body: Any, stored: Any):
                 del at(mutated, above)[last]
             yield mutated
     known = set(places(body))
-    for *above, last in places({name: stored[name] for name in body}):
+    for *above, last in places({name: stored.get(name) for name in body}):
         is_new = (*above, last) not in known and tuple(above) in known and above != ["metadata"]
-        if is_new and isinstance(last, str):
+        if is_new and isinstance(last, str) and isinstance(at(body, above), dict):
             mutated = copy.deepcopy(body)
             at(mutated, above)[last] = at(stored, (*above, last))
             yield mutated
@@ -173,29 +177,50 @@ async def test_a_refused_apply_takes_nothing(core: Cluster, namespace):
     assert found["data"] == {"mine": "1", "a": "1"}
 
 
-async def test_fields_of_another_version(core: Cluster, namespace):
-    """When the other manager wrote in a version that names a field differently, taking its fields should remove that one too."""
+async def test_fields_of_another_version(core: Cluster, namespace, caplog):
+    """When the other manager wrote in a version that names a field differently, the field should go, or else stay that manager's."""
     spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "x"}, "maxReplicas": 3}
-    old = {"metadata": {"name": "h", "labels": {"a": "b"}}, "spec": spec | {"targetCPUUtilizationPercentage": 33}}
-    path = f"/apis/autoscaling/v1/namespaces/{namespace}/horizontalpodautoscalers?fieldManager=old"
-    await core.request("POST", path, old)
-    async with during_a_run(core.client, OWNERS, namespace) as (context, _):
-        body = {"metadata": {"name": "h"}, "spec": spec}
-        found = await context.apply(AUTOSCALERS, body, adopt=True, take_fields_of=["old"])
-    assert found["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"] == 80  # the default
-    assert (found.metadata.labels, len(found.metadata.owner_references)) == ({}, 1)
-    entries = [one for one in found["metadata"]["managedFields"] if not one.get("subresource")]
-    assert [(one["manager"], one["apiVersion"]) for one in entries] == [("shop", "autoscaling/v2")]
+    old_version = evolve(AUTOSCALERS, version="v1")
+
+    async def take(context, name, theirs, ours, **more):
+        body = {"metadata": {"name": name}, "spec": spec}
+        await context.apply(ours, body)
+        patch = {"metadata": {"labels": {"a": "b"}}, "spec": more}
+        await core.request("PATCH", f"{theirs.path(namespace, name)}?fieldManager=old", patch, content_type=MERGE)
+        for _ in range(2):
+            version = (await core.get(ours, name, namespace=namespace))["metadata"]["resourceVersion"]
+            await manager.factory.informer(ours, namespace=namespace).wait_for_version(version, timeout=GIVE_UP_SECONDS)
+            sent = len(context.writes)
+            await context.apply(ours, body, take_fields_of=["old"])
+        assert len(context.writes) == sent
+        found = await core.get(theirs, name, namespace=namespace)
+        assert ("labels" in found["metadata"], len(found["metadata"]["ownerReferences"])) == (False, 1)
+        entries = [one for one in found["metadata"]["managedFields"] if one["manager"] == "old"]
+        return found["spec"], [(one["apiVersion"], one["fieldsV1"]) for one in entries]
+
+    async with during_a_run(core.client, OWNERS, namespace, AUTOSCALERS, old_version) as (context, manager):
+        found, left = await take(
+            context, "goes", AUTOSCALERS, old_version, behavior={"scaleUp": {"selectPolicy": "Min"}}
+        )
+        assert (found.get("behavior"), left, caplog.text) == (None, [], "")
+        # In `metrics`, it has a default. The server never removes such a field across versions.
+        found, left = await take(context, "stays", old_version, AUTOSCALERS, targetCPUUtilizationPercentage=33)
+        assert left == [("autoscaling/v1", {"f:spec": {"f:targetCPUUtilizationPercentage": {}}})]
+        assert "in spite of take_fields_of" in caplog.text
 
 
 async def test_a_removed_version(cluster: Cluster, caplog):
     """When an entry names a version that the CRD has lost, an apply should work all the same, and that manager keep its fields."""
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     name, old = f"widgets.{widgets.group}", Resource(widgets.group, "v1alpha1", "widgets", kind="Widget")
+    older = evolve(old, version="v1alpha0")
     (current,) = (await cluster.get(CRDS, name))["spec"]["versions"]
-    await cluster.patch(CRDS, name, {"spec": {"versions": [current, current | {"name": "v1alpha1", "storage": False}]}})
+    versions = [current | {"name": one.version, "storage": False} for one in (old, older)]
+    await cluster.patch(CRDS, name, {"spec": {"versions": [current, *versions]}})
     await cluster.served(old)
     await cluster.create(widgets, {"metadata": {"name": "w", "namespace": namespace}, "spec": {"a": 1}})
+    await cluster.served(older)
+    await cluster.patch(older, "w", {"spec": {"c": 3}}, namespace=namespace)
     await cluster.patch(old, "w", {"metadata": {"labels": {"a": "b"}}}, namespace=namespace)
     await cluster.patch(CRDS, name, {"spec": {"versions": [current]}})
     body = {"apiVersion": widgets.api_version, "kind": "Widget", "metadata": {"name": "w"}, "spec": {"b": 2}}
@@ -207,17 +232,20 @@ async def test_a_removed_version(cluster: Cluster, caplog):
                 cluster.client, "PATCH", widgets.path(namespace, "w"), body=json.dumps(body).encode(), **options
             )
         except ApiError as error:
-            print(error)
             return error.status == 500
         return False
 
-    async with asyncio.timeout(20):
+    async def is_forgotten() -> bool:
+        return len((await cluster.request("GET", f"/apis/{widgets.group}"))["versions"]) == 1
+
+    async with asyncio.timeout(GIVE_UP_SECONDS):
         await wait_until(is_broken)
+        await wait_until(is_forgotten)
     async with during_a_run(cluster.client, widgets, namespace) as (context, _):
         found = await context.apply(widgets, body)
-    assert (found["spec"], found.metadata.labels) == ({"a": 1, "b": 2}, {"a": "b"})
+    assert (found["spec"], found.metadata.labels) == ({"a": 1, "b": 2, "c": 3}, {"a": "b"})
     assert "f:labels" in json.dumps(found["metadata"]["managedFields"])
-    assert f"name {old.api_version}, which the server no longer has" in caplog.text
+    assert "which the server no longer has" in caplog.text
 
 
 async def test_scale_and_status_of_another_object(core: Cluster, namespace):

@@ -115,10 +115,10 @@ class Apply:
     def _holds(self, owners: list[Reference], state: KubeObject) -> bool:
         """True when the apply would leave a state as it is."""
         wanted, last = self._wanted, self._last()
-        if self._uid not in {"", state.uid} or self._taking.finds_fields(state):
-            return False
         if last and (last.digest, last.uid) != (wanted.digest, state.uid):
             last = None
+        if self._uid not in {"", state.uid} or self._taking.digest(state) not in {0, last and last.not_taken}:
+            return False
         if last and last.version == state.resource_version:
             return True
         if managed_fields.is_partial(state):
@@ -231,7 +231,7 @@ class Apply:
             if (present and present.resource_version) == (known and known.resource_version):
                 raise
             return present, False
-        self._taking.keep()
+        found = await self._taking.finish_round(found)
         self._remember(known, found, await self._wanted_owners())
         return found, True
 
@@ -252,6 +252,7 @@ class Apply:
             after.resource_version,
             managed_fields.fingerprint(after, wanted.manager, wanted.body),
             None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
+            not_taken=0 if self._taking.has_another_round(after) else self._taking.digest(after),
         )
         if before:
             history.loop.changes.append(Change(resource, wanted.body, before, after))

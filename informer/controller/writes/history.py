@@ -43,6 +43,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
         version: Its version after an apply.
         fingerprint: A hash of the applied fields and their values.
         uncached: The object's metadata, if no informer follows it. That saves the next apply two of three requests.
+        not_taken: A hash of the fields of `take_fields_of` that an apply has had to leave with their managers.
         futile_on: A hash of the values that a patch has left as they were, although the object got a new version.
         time: When it was written.
     """
@@ -52,6 +53,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
     version: str = ""
     fingerprint: int | None = None
     uncached: KubeObject | None = None
+    not_taken: int = 0
     futile_on: int | None = None
     time: float = msgspec.field(default_factory=_now)
 

@@ -23,9 +23,9 @@ _Place: TypeAlias = tuple[str, ...]
 _ITEM = "[]"
 
 
-def versions_to_take(obj: KubeObject, manager: str, others: Collection[str]) -> set[str]:
-    """Return the API versions of the entries in which other managers hold something to take."""
-    return {entry.get("apiVersion", "") for entry in entries(obj) if _to_take(entry, manager, others)}
+def fields_to_take(obj: KubeObject, manager: str, others: Collection[str]) -> set[tuple[str, FieldPath]]:
+    """Return the fields that a manager can take from others, each with the API version that names it so."""
+    return {(entry.get("apiVersion", ""), path) for entry in entries(obj) for path in _to_take(entry, manager, others)}
 
 
 def after_joining(obj: KubeObject, manager: str, others: Collection[str], version: str) -> list[Entry] | None:
@@ -73,12 +73,24 @@ def after_giving_back(obj: KubeObject, manager: str, before: list[Entry], taken:
     return _united(restored)
 
 
-def after_renaming(obj: KubeObject, old: str, new: str) -> list[Entry] | None:
-    """Return the entries with one API version in the place of another; None if none has the old one."""
-    found = entries(obj)
-    if old == new or all(entry.get("apiVersion") != old for entry in found):
-        return None
-    return _united([entry | {"apiVersion": new} if entry.get("apiVersion") == old else entry for entry in found])
+def after_returning(
+    obj: KubeObject, before: KubeObject, view: KubeObject, manager: str, others: Collection[str]
+) -> list[Entry] | None:
+    """Return the entries in which others hold again what they held `before`, and is still in a `view` of their API version."""
+    tree = view.to_dict()
+    returned = _united(
+        [
+            with_fields(entry, {path for path in _to_take(entry, manager, others) if has_field(tree, path)})
+            for entry in entries(before)
+            if entry.get("apiVersion") == tree.get("apiVersion")
+        ]
+    )
+    return _united([*entries(obj), *returned]) if returned else None
+
+
+def after_renaming(obj: KubeObject, old: Collection[str], new: str) -> list[Entry]:
+    """Return the entries with one API version in the place of others."""
+    return _united([entry | {"apiVersion": new} if entry.get("apiVersion") in old else entry for entry in entries(obj)])
 
 
 def _to_take(entry: Entry, manager: str, others: Collection[str]) -> set[FieldPath]:

@@ -115,6 +115,11 @@ class KindLookup:
             self._found[resource] = kind
         return resource.kind or self._found[resource]
 
+    async def is_served(self, resource: Resource, api_version: str) -> bool:
+        """True when the server has a resource in an API version now."""
+        served = await self._discover(resource.group, api_version.rpartition("/")[2])
+        return any(one.plural == resource.plural for one in served)
+
     async def resource(self, api_version: str, kind: str) -> Resource | None:
         """Return the resource of a kind; None if the server has none."""
         name = (api_version, kind.lower())  # the garbage collector also knows each kind in lower case
