@@ -21,7 +21,7 @@ from prometheus_client import CollectorRegistry
 from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, RefusalKind
 from informer import SharedInformer
 from informer.cache.backoff import RetryDelays
-from informer.controller._metrics import ControllerMetrics, count_leader
+from informer.controller._metrics import ControllerMetrics, count_leader, count_write
 from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
@@ -56,6 +56,7 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     controllers.finished("success", 0.1)
     controllers.unseen(0.1)
     count_leader(registry, "widgets", 1)
+    count_write(registry, "widgets", WIDGETS, "apply", "sent")
     found = {}
     for family in registry.collect():
         samples = [sample for sample in family.samples if not sample.name.endswith("_created")]
@@ -80,7 +81,7 @@ def test_the_page() -> None:
     """When the page of metrics is read, it should have each metric, with its type, its labels and its own words."""
     expected = {name: (kind, labels - COMMON - CONTROLLERS, words) for name, (kind, words, labels) in FAMILIES.items()}
     assert rows((DOCS / "metrics.md").read_text()) == expected
-    assert len(expected) == 26
+    assert len(expected) == 27
 
 
 def test_labels_of_informers() -> None:
