@@ -22,7 +22,7 @@ LAYERS = [
     ["errors", "listerwatcher", "checks", "health"],
     ["models"],
     ["client", "cache", "degraded"],
-    ["informers"],
+    ["informers", "diagnosis"],
     ["controller"],
     ["__init__"],
     ["testing"],

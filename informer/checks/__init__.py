@@ -1,7 +1,7 @@
 """Conditions that an object must meet to be let into the cache: `from informer.checks import duration`.
 
 To add one for a new format: its rule goes into `formats.py`, its function beside the others in `field_checks.py`, and its name into
-`KINDS` of `cli/checks.py` and `_leaf` of `cli/cel.py`, for `--check` and `rules`.
+`KINDS` of `by_name.py` and `_leaf` of `cli/cel.py`, for `--check` and `rules`.
 """
 
 from __future__ import annotations

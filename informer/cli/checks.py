@@ -4,82 +4,19 @@ from __future__ import annotations
 
 import argparse
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, get_args
-
-from attrs import evolve, frozen
+from typing import Any
 
 from informer import checks
+from informer.checks.by_name import COMMA, KINDS, CheckOption
 from informer.checks.crd_schema import SchemaCheck, as_stored
-from informer.checks.field_checks import FieldCheck
-from informer.checks.value_types import TypeName
 from informer.cli.errors import CommandError, explain, one_line
 from informer.client.discovery import document
 from informer.client.lister_watcher import CallsApi
 from informer.codec import kube_yaml
 from informer.core.errors import ApiError
-from informer.core.objects import KubeObject
-from informer.core.problems import Problem
 from informer.core.resource import Resource
-
-UNKNOWN_FIELD = "no value is right for a field that the program does not know; rename or remove it"
-_COMMA = "\\,"  # inside a word of --allow
-
-
-def _required(path: str) -> FieldCheck:
-    return FieldCheck(path, lambda _: None, "a value", nullable=False, required=True)
-
-
-class _Absent(FieldCheck):
-    """A field that must not be there, since a strict decoder does not know it."""
-
-    __slots__ = ()
-
-    def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        return [evolve(problem, no_command=UNKNOWN_FIELD) for problem in super().__call__(obj)]
-
-
-KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
-    "duration": checks.duration,
-    "quantity": checks.quantity,
-    "int-or-string": checks.int_or_string,
-    "timestamp": checks.timestamp,
-    **{name: partial(checks.of_type, name=name) for name in get_args(TypeName)},
-    "required": _required,
-    "absent": lambda path: _Absent(path, lambda _: "an unknown field", ""),
-}
-
-
-@frozen
-class CheckOption:
-    """One `--check`.
-
-    Attributes:
-        kind: one of `KINDS`.
-        check: the check of that field.
-    """
-
-    kind: str
-    check: FieldCheck
-
-    @classmethod
-    def of(cls, kind: str, path: str, allow: Sequence[str] = ()) -> CheckOption:
-        """The check of a kind, which accepts the words of `allow` too.
-
-        Raises:
-            ValueError: the path cannot be read, or an enum has no words.
-        """
-        return cls(
-            kind, checks.of_type(path, "enum", allow=allow) if kind == "enum" else KINDS[kind](path).allowing(allow)
-        )
-
-    @property
-    def arguments(self) -> Sequence[str]:
-        """The words of a command line that ask for it."""
-        allow = [f"--allow={word.replace(',', _COMMA)}" for word in self.check.allow]
-        return ["--check", f"{self.kind}:{self.check.path}", *allow]
 
 
 def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
@@ -93,7 +30,7 @@ def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
         raise argparse.ArgumentTypeError(
             f"{text!r} is not a check; write KIND:FIELD, such as duration:spec.nodeDrainTimeout; kinds are {', '.join(KINDS)}"
         )
-    words = [word.replace(_COMMA, ",") for value in allow for word in re.split(r"(?<!\\),", value)]
+    words = [word.replace(COMMA, ",") for value in allow for word in re.split(r"(?<!\\),", value)]
     try:
         return CheckOption.of(kind, path, words)
     except ValueError as error:

@@ -49,7 +49,7 @@ async def execute(options: argparse.Namespace) -> int:
 async def _run(options: argparse.Namespace) -> int:
     match options.command:
         case "scan" if options.error is not None:
-            from informer.cli.diagnosis.command import run  # noqa: PLC0415 - each command loads what it needs
+            from informer.cli.scan_error import run  # noqa: PLC0415 - each command loads what it needs
         case "scan":
             from informer.cli.scan import run  # noqa: PLC0415
         case "drain":

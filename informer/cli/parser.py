@@ -9,9 +9,10 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import NoReturn
 
+from informer.checks.by_name import KINDS
 from informer.checks.formats import parse_duration
 from informer.cli import drain_options
-from informer.cli.checks import KINDS, parse_check
+from informer.cli.checks import parse_check
 from informer.core.resource import require_namespace
 from informer.listerwatcher import timeouts
 

@@ -14,9 +14,9 @@ from typing import Any
 
 from attrs import asdict, frozen
 
+from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import INT_OR_STRING
 from informer.cli import cel, render
-from informer.cli.checks import CheckOption
 from informer.cli.errors import CommandError, one_line
 from informer.core.fix_commands import pointer
 from informer.core.resource import Resource

@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 from informer import ApiListerWatcher, Duration, Quantity, checks, scan
-from informer.cli.checks import CheckOption
+from informer.checks.by_name import CheckOption
 from informer.core import fix_commands
 from informer.core.problems import Path, Problem
 from informer.core.quarantined import QuarantinedObject

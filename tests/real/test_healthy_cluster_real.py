@@ -23,9 +23,9 @@ import yaml
 from kubernetes_asyncio.client import ApiException
 
 from informer import Resource
-from informer.cli.diagnosis.log import Log
 from informer.cli.main import main
-from tests.cli.diagnosis.test_decoders import ERRORS
+from informer.diagnosis.log import Log
+from tests.diagnosis.test_decoders import ERRORS
 from tests.real.clusters import Cluster, shared_files
 from tests.real.servers import OwnServer, own_server
 from tests.real.test_diagnosis_real import LOADER

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 import pytest
 from attrs import asdict
 
-from tests.cli.diagnosis.test_decoders import ERRORS, FORMS, errors_in
+from tests.diagnosis.test_decoders import ERRORS, FORMS, errors_in
 
 EXAMPLES = 10 * int(os.environ.get("INFORMER_FAULT_EXAMPLES", "30"))
 WEEK = 'time: unknown unit "w" in duration "1w"'

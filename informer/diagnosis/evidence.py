@@ -16,17 +16,17 @@ from enum import Enum, auto
 
 from attrs import frozen
 
+from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import INT_OR_STRING, Schema, types_of
 from informer.checks.value_types import RANGES
-from informer.cli.checks import CheckOption
-from informer.cli.diagnosis import conventions
-from informer.cli.diagnosis.clues import TEXT_FAULTS, Clues
-from informer.cli.diagnosis.findings import Finding, Verdict
-from informer.cli.diagnosis.peers import WORD, Peers
-from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, text_stance, type_of, values_at
 from informer.codec.fields import Steps
 from informer.core.problems import path_text
 from informer.core.resource import Resource
+from informer.diagnosis import conventions
+from informer.diagnosis.clues import TEXT_FAULTS, Clues
+from informer.diagnosis.findings import Finding, Verdict
+from informer.diagnosis.peers import WORD, Peers
+from informer.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, text_stance, type_of, values_at
 
 _SURE = 2
 _LONG_TRAIL = 4  # so many names are not those of another kind by chance

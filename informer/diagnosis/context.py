@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 
 from attrs import evolve
 
-from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.names import dotted
+from informer.diagnosis.clues import Clues
+from informer.diagnosis.names import dotted
 
 _REACH = 2000  # characters before the error in which its trail can stand
 _TOP = {"spec", "status", "metadata"}

@@ -9,18 +9,18 @@ from typing import Any
 
 from attrs import Factory, define, frozen
 
+from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import Schema
-from informer.cli.checks import CheckOption
-from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.evidence import About, Evidence
-from informer.cli.diagnosis.findings import DOUBTS, Finding, Verdict
-from informer.cli.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, values_at
 from informer.codec.fields import Found, Steps
 from informer.core.objects import KubeObject
 from informer.core.problems import Path, Problem
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.degraded.scan import ScanReport, scan
+from informer.diagnosis.clues import Clues
+from informer.diagnosis.evidence import About, Evidence
+from informer.diagnosis.findings import DOUBTS, Finding, Verdict
+from informer.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, values_at
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 
 # Together less than a page of 500 objects.

@@ -10,9 +10,9 @@ import tracemalloc
 
 import pytest
 
-from informer.cli.diagnosis import decoders
-from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.log import MAX_ERRORS, MAX_LINE, Log
+from informer.diagnosis import decoders
+from informer.diagnosis.clues import Clues
+from informer.diagnosis.log import MAX_ERRORS, MAX_LINE, Log
 
 LIST = "failed to list *v1.Shop: "
 SHOP = {"kind": "Shop", "version": "v1"}

@@ -9,8 +9,8 @@ from typing import BinaryIO
 
 from attrs import define, field
 
-from informer.cli.diagnosis import decoders
-from informer.cli.diagnosis.clues import Clues
+from informer.diagnosis import decoders
+from informer.diagnosis.clues import Clues
 
 MAX_LINE = 1 << 20
 MAX_ERRORS = 50

@@ -1,4 +1,4 @@
-"""`scan --error`: chooses the resources for the errors of a log, searches each, and prints the result."""
+"""`scan --error`: asks the cluster for what a diagnosis needs, and prints the result."""
 
 from __future__ import annotations
 
@@ -13,15 +13,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from informer.checks.by_name import CheckOption
 from informer.checks.crd_schema import Schema, version_schema
 from informer.cli import render
-from informer.cli.checks import CheckOption, fetch_crd
-from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.evidence import About
-from informer.cli.diagnosis.findings import Finding, Verdict
-from informer.cli.diagnosis.log import MAX_ERRORS, Log
-from informer.cli.diagnosis.plan import Plan, is_named
-from informer.cli.diagnosis.survey import Diagnosis, Survey, diagnose
+from informer.cli.checks import fetch_crd
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.resource_names import resolve
 from informer.cli.target import cluster_name
@@ -32,6 +27,12 @@ from informer.core.errors import ApiError
 from informer.core.problems import excerpt, path_text
 from informer.core.resource import Resource, built_in_kind
 from informer.degraded.scan import ScanReport
+from informer.diagnosis.clues import Clues
+from informer.diagnosis.evidence import About
+from informer.diagnosis.findings import Finding, Verdict
+from informer.diagnosis.log import MAX_ERRORS, Log
+from informer.diagnosis.plan import Plan, is_named
+from informer.diagnosis.survey import Diagnosis, Survey, diagnose
 from informer.listerwatcher.storage_errors import is_storage_error
 
 

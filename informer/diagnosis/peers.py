@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from attrs import Factory, define
 
 from informer.checks import formats
-from informer.cli.diagnosis import conventions
-from informer.cli.diagnosis.suspects import Suspects, type_of, values_at
 from informer.codec.fields import Steps
+from informer.diagnosis import conventions
+from informer.diagnosis.suspects import Suspects, type_of, values_at
 
 WORD = re.compile(r"[A-Za-z]{2,30}")
 

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from attrs import evolve
 
 from informer.checks.value_types import RANGES
-from informer.cli.diagnosis import context, names
-from informer.cli.diagnosis.clues import Clues
+from informer.diagnosis import context, names
+from informer.diagnosis.clues import Clues
 
 _LAYERS = 4  # klog inside JSON inside a container runtime's JSON has three
 _ESCAPE = re.compile(

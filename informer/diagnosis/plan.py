@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from attrs import Factory, define
 
-from informer.cli.diagnosis.clues import Clues
-from informer.cli.diagnosis.evidence import About
 from informer.client.discovery import Kind
 from informer.core.resource import Resource, built_in_kind
+from informer.diagnosis.clues import Clues
+from informer.diagnosis.evidence import About
 
 
 @define

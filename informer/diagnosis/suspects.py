@@ -14,14 +14,14 @@ import msgspec
 from msgspec import Raw
 
 from informer.checks import formats, openapi_formats, patterns
+from informer.checks.by_name import KINDS
 from informer.checks.crd_schema import Schema, re2_pattern, schema_at, types_of
-from informer.cli.checks import KINDS
-from informer.cli.diagnosis import conventions
-from informer.cli.diagnosis.clues import Clues
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
 from informer.codec.raw_json import DECODE_ERRORS
 from informer.core.problems import Path
+from informer.diagnosis import conventions
+from informer.diagnosis.clues import Clues
 
 _TYPES = {b'"': "string", b"{": "object", b"[": "array", b"t": "boolean", b"f": "boolean", b"n": "null"}
 _OPENINGS = {"string": b'"', "number": b"-0123456789", "boolean": b"tf", "null": b"n"}

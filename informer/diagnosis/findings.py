@@ -6,8 +6,8 @@ from enum import Enum, auto
 
 from attrs import evolve, frozen
 
+from informer.checks.by_name import UNKNOWN_FIELD, CheckOption
 from informer.checks.field_checks import FieldCheck
-from informer.cli.checks import UNKNOWN_FIELD, CheckOption
 from informer.codec.fields import Found, Steps
 from informer.core.problems import JsonType, Problem
 
