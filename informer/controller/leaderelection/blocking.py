@@ -61,5 +61,5 @@ class BlockedLoop:
         if self._seconds < 2 * self._period:
             return ""
         if self._culprit:
-            return f"the event loop was blocked for {self._seconds:.0f} s{self._culprit}"
-        return f"the event loop was blocked, or the process paused, for {self._seconds:.0f} s"
+            return f"the event loop was blocked for about {self._seconds:.0f} s{self._culprit}"
+        return f"the event loop was blocked, or the process paused, for about {self._seconds:.0f} s"
