@@ -101,6 +101,8 @@ class Run:
         self.writes.cancel()
         self.task.cancel()
         await asyncio.wait([self.task])
+        if not self.task.cancelled():
+            self.task.exception()  # mostly NotLeaderError, which asyncio would log as never retrieved
 
     async def wait_for_caches(self, informers: Sequence[SharedInformer[Any]], handlers: Sequence[Registration]) -> None:
         """Finish the writes, and return once the caches have them and the controller's handlers have heard of them."""

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import Any, TypeAlias
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.failures import TerminalError, require_awaitable

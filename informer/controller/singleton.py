@@ -8,7 +8,7 @@ from typing import Self, TypeAlias, TypeVar
 
 from attrs import evolve
 
-from eviction.requeue import Requeue
+from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
 from informer.controller.runner import Runner, Work, checked_result

@@ -112,7 +112,9 @@ async def test_leads_after_a_blocked_loop(server: FakeApiServer) -> None:
 
     async with server.api_client() as api, Manager("test", api=api, leader_election=True, port=None) as manager:
         manager.task(block)
-        with pytest.raises(NotLeaderError, match="the event loop was blocked, or the process paused, for about 1[34] s"):
+        with pytest.raises(
+            NotLeaderError, match="the event loop was blocked, or the process paused, for about 1[34] s"
+        ):
             await manager.run()
     assert seen == [True, False]
 

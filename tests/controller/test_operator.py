@@ -227,7 +227,9 @@ TROUBLES = st.tuples(
 )  # caches are behind for more than 10 s
 @example([("slow runs", "a", 3, 0.1), ("no renewals", "a", 4, 7)])  # a run that swallows its cancellation, and writes
 @example([("slow passes", "a", 1, 0.0), ("outside", "a", 0, 1), ("change", "a", 1, 7), ("stop", "a", 0, 0.0)])
-@example([("slow passes", "a", 1, 10), ("outside", "a", 0, 1), ("change", "a", 1, 0.0)])  # a change during the last pass
+@example(
+    [("slow passes", "a", 1, 10), ("outside", "a", 0, 1), ("change", "a", 1, 0.0)]
+)  # a change during the last pass
 @given(st.lists(TROUBLES, min_size=3, max_size=12))
 def test_any_trouble(troubles: list[tuple[str, str, int, float]]) -> None:
     """When anything happens in any order, each website should have its ConfigMaps in the end, the summary be right, no two runs, passes or

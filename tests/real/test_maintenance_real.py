@@ -89,6 +89,7 @@ async def test_a_hundred_seconds(core: Cluster, caplog: pytest.LogCaptureFixture
     assert min(gaps) >= 29.5, figures
     assert 10 <= (timed_out - since).total_seconds() < 25, figures
     assert (len(asked("hurried")), len(asked("unreadable"))) == (1, 0)
-    assert (len(asked("free")), drained < asked("blocked")[1]) == (2, True)
+    assert drained < asked("blocked")[1]
+    assert await pool.pods(nodes["free"]) == {}
     assert not await pool.cordoned(nodes["unreadable"])
-    assert {one.name for one in caplog.records if one.levelno >= logging.WARNING} == {"informer.degraded"}
+    assert [one.getMessage() for one in caplog.records if one.name == "maintenance"] == []

@@ -28,7 +28,7 @@ async def test_the_run_that_blocks_is_named() -> None:
 
     async with FakeApiServer([WEBSITES, CONFIG_MAPS, EVENTS, LEASES]) as server, server.api_client() as api:
         server.create(WEBSITES, website())
-        elector = LeaderElector(api, "test", lease_duration=4, renew_deadline=2, retry_period=0.2, on_fatal=on_fatal)
+        elector = LeaderElector(api, "test", lease_duration=7, renew_deadline=3, retry_period=0.2, on_fatal=on_fatal)
         with pytest.raises(NotLeaderError, match="the event loop was blocked"):
             async with operating(server, query, manager={"leader_election": elector}):
                 await asyncio.to_thread(ended.wait, 30)
