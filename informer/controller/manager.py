@@ -142,6 +142,7 @@ class Manager:
         self._working: dict[Runner, asyncio.Task[None]] = {}
         self._writer: Writer | None = None  # while this process leads
         self._body_cancelled = False
+        self._assigned_leads: bool | None = None
 
     @property
     def api(self) -> Any:
@@ -160,6 +161,8 @@ class Manager:
     @property
     def leads(self) -> bool:
         """True while this process does the work, and its lease, if it needs one, is valid. Safe from any thread."""
+        if self._assigned_leads is not None:
+            return self._assigned_leads
         if (writer := self._writer) is None:
             return False
         try:
@@ -167,6 +170,14 @@ class Manager:
         except NotLeaderError:
             return False
         return True
+
+    @leads.setter
+    def leads(self, leads: bool) -> None:  # a program's tests may assign it, or use `mock.patch.object`
+        self._assigned_leads = leads
+
+    @leads.deleter
+    def leads(self) -> None:
+        self._assigned_leads = None
 
     # ------------------------------------------------------------------ start and end
 
@@ -475,6 +486,7 @@ class Manager:
         count = partial(count_write, self._registry, self.name)
         self._writer = Writer(self._api, self.name, leadership, self._informers, kind_of, events, count)
         count_leader(self._registry, self.name, +1)
+        del self.leads
         try:
             async with TaskGroup() as background:
                 tasks = [
@@ -488,7 +500,7 @@ class Manager:
                 for task in tasks:
                     task.cancel()
         finally:
-            self._writer = self._group = None
+            self._writer = self._group = self._assigned_leads = None
             count_leader(self._registry, self.name, -1)
 
     async def _run_controllers(self) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from importlib.metadata import version
 from typing import Any
+from unittest import mock
 
 import pytest
 from kubernetes_asyncio.client import CoreV1Api
@@ -117,6 +118,16 @@ async def test_leads_after_a_blocked_loop(server: FakeApiServer) -> None:
         ):
             await manager.run()
     assert seen == [True, False]
+
+
+async def test_leads_can_be_assigned() -> None:
+    """When a program's test assigns or patches `leads`, it should have that value."""
+    manager = Manager("test", leader_election=True)
+    with mock.patch.object(manager, "leads", new=True):
+        assert manager.leads
+    assert not manager.leads
+    manager.leads = True
+    assert manager.leads
 
 
 async def test_the_client(server: FakeApiServer) -> None:
