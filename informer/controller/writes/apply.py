@@ -110,7 +110,11 @@ class Apply:
             run.history.confirm(self._wanted.target, record, found.resource_version)
             if references_of(self._wanted.body):
                 run.history.add_owners(found)
-        return found
+        if found is None or found.get("kind"):
+            return found
+        # The answer to an apply has these, and owner references are made of them. Items of a list of a built-in kind lack them.
+        head = {"apiVersion": self._resource.api_version, "kind": await run.writer.kind_of(self._resource)}
+        return KubeObject.parse(encode(found.to_dict() | head))
 
     def _holds(self, owners: list[Reference], state: KubeObject) -> bool:
         """True when the apply would leave a state as it is."""
@@ -155,6 +159,8 @@ class Apply:
             return await self._read()
         if known is None:
             return last.uncached if (last := self._last()) else None
+        if not (self._last() or self._run.known.current(self._resource, self._key)):
+            return await self._read()  # a refusal must not rest on what an earlier call has read
         # Unless its controller is its only owner, the checks need the `managedFields` that an informer may leave out.
         only_controller = [one.controller for one in known.metadata.owner_references] == [True]
         return known if (only_controller and not wanted.others) or managed_fields.entries(known) else await self._read()

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from informer.cache.reflector_state import is_decimal, is_older
-from informer.controller.writes.writer import LastWrite, Write, Writer, object_id
+from informer.controller.writes.writer import LastWrite, ObjectId, Write, Writer, object_id
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
@@ -27,6 +27,7 @@ class Known:
         self._own_uid = own[1].uid if own else None
         self._seen = {(own[0], own[1].key): own[1]} if own else {}
         self._just_read: set[tuple[Resource, str]] = set()
+        self._written: set[ObjectId] = set()
 
     # ------------------------------------------------------------------ asking
 
@@ -58,8 +59,13 @@ class Known:
         """Return the uid that an object was last known to have; empty if it is unknown."""
         if state := self.find(resource, key):
             return state.uid
-        last, cached = self._writer.unseen.get(object_id(resource, key)), self._writer.find(resource, key)
-        return last.uid if last and last.version else cached.uid if cached else ""
+        name, namespace = object_id(resource, key), key.rpartition("/")[0]
+        last, cached = self._writer.unseen.get(name, LastWrite()), self._writer.find(resource, key)
+        # Another run's write may be old, unless a cache is still to show it.
+        caches = self._writer.caches(resource)
+        if last.version and (name in self._written or any(_is_before(one, namespace, last.version) for one in caches)):
+            return last.uid
+        return cached.uid if cached else ""
 
     # ------------------------------------------------------------------ telling
 
@@ -81,6 +87,7 @@ class Known:
         if state:
             self._keep(resource, state)
         unseen, name = self._writer.unseen, object_id(resource, key)
+        self._written.add(name)
         earlier = unseen.pop(name, write)
         unseen[name] = earlier if is_older(write.version, earlier.version) else write  # answers come in any order
         if len(unseen) > _MAX_UNSEEN:
@@ -104,7 +111,10 @@ class Known:
 
 def _awaits(informer: SharedInformer[Any], state: KubeObject) -> bool:
     """True when an informer follows an object, and has not got as far as this state."""
-    scope = informer.scopes.get("") or informer.scopes.get(state.namespace)
-    if scope is None or not scope.cache.synced or not is_decimal(state.resource_version):
-        return False
-    return not scope.cache.reached(int(state.resource_version)) and informer.selects(state) is True
+    return _is_before(informer, state.namespace, state.resource_version) and informer.selects(state) is True
+
+
+def _is_before(informer: SharedInformer[Any], namespace: str, version: str) -> bool:
+    """True when an informer has a cache for a namespace that has not reached a version."""
+    scope = informer.scopes.get("") or informer.scopes.get(namespace)
+    return scope is not None and scope.cache.synced and is_decimal(version) and not scope.cache.reached(int(version))

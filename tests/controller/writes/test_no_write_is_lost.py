@@ -74,11 +74,12 @@ async def test_the_last_write_counts(server, first):
 async def test_a_restart(server, options):
     """When an operator restarts, it should send only the applies that change something, and count the others as skipped."""
     server.create(WEBSITES, website())
-    registry = CollectorRegistry()
+    registry, heads = CollectorRegistry(), set()
 
     async def restart(**data):
         async def reconcile(_, context):
-            await context.apply(CONFIG_MAPS, config_map() | {"data": data}, **options)
+            found = await context.apply(CONFIG_MAPS, config_map() | {"data": data}, **options)
+            heads.add((found.get("apiVersion"), found.get("kind")))
 
         before = len(writes(server))
         async with operating(server, reconcile, owning(), manager={"options": InformerOptions(registry=registry)}):
@@ -97,6 +98,31 @@ async def test_a_restart(server, options):
     server.faults.add(match("patch"), faults.status_answer(403, "Forbidden", "no"))
     await restart(a="3")
     assert (count("sent"), count("refused")) == (5, 1)
+    assert heads == {("v1", "ConfigMap")}
+
+
+async def test_delete_long_after_a_write_without_an_answer(server):
+    """When no cache follows an object, a uid that an earlier run has seen should not keep a later run from deleting it."""
+    server.create(WEBSITES, website())
+
+    async def reconcile(obj, context):
+        if "size" in obj["spec"]:
+            await context.delete(CONFIG_MAPS, "c")
+        else:
+            await context.get_or_create(CONFIG_MAPS, config_map())
+
+    async def created_in_silence(exchange, proceed):
+        server.create(CONFIG_MAPS, config_map(namespace="shop"))
+        await faults.Answer(504)(exchange, proceed)
+
+    server.faults.add(match("patch"), created_in_silence)
+    async with operating(server, reconcile):
+        await asyncio.sleep(5)
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        server.create(CONFIG_MAPS, config_map(namespace="shop"))
+        server.patch(WEBSITES, "a", {"spec": {"size": 1}}, namespace="shop")
+        await asyncio.sleep(1)
+    assert server.objects(CONFIG_MAPS) == []
 
 
 @pytest.mark.parametrize("cached", [True, False])
