@@ -121,8 +121,8 @@ class _Search:
 
     @property
     def complete(self) -> bool:
-        """Every resource that an error may be about has been searched."""
-        return not (self.not_listed or self.plan.missing or self.plan.elsewhere)
+        """The cluster has the kinds of the errors, and each resource could be listed."""
+        return not (self.not_listed or self.plan.missing)
 
     @property
     def wrong_cluster(self) -> str:

@@ -16,7 +16,7 @@ from informer.diagnosis.names import dotted
 
 _REACH = 2000  # characters before the error in which its trail can stand
 _TOP = {"spec", "status", "metadata"}
-_NO_KINDS = {"Unstructured", "PartialObjectMetadata"}
+_NO_KINDS = {"Unstructured", "PartialObjectMetadata", "CustomResource", "GenericKubernetesResource"}
 _VERSION = r"v[0-9]{1,3}(?:(?:alpha|beta)[0-9]{1,3})?"
 _KIND = r"(?P<kind>\w{1,63}?)(?=ended\s?with|failed:|\W|$)"  # the space may be lost where a line was wrapped
 _GO_TYPE = rf"\*(?:(?P<version>{_VERSION})|\w{{1,63}})\.(?=[A-Z]){_KIND}"
@@ -119,7 +119,7 @@ def with_chain(clues: Clues, text: str, start: int) -> Clues:
     trail = tuple(link[2] for link in links)
     if clues.fault in {"required", "absent"} and trail[-1:] != clues.trail:
         trail += clues.trail
-    kind = links[0][1] if links and trail[0] in _TOP else ""
+    kind = links[0][1] if links and trail[0] in _TOP and links[0][1] not in _NO_KINDS else ""
     return evolve(clues, trail=trail if complete else tuple(filter(None, trail)), complete=complete, kind=kind)
 
 

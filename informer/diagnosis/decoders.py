@@ -164,6 +164,8 @@ def _unwrapped(lines: Sequence[str]) -> Iterable[str]:
 
 def _runs_on(clues: Clues, shorter: Clues, lines: Sequence[str]) -> bool:
     """True when an error's last word has been joined with the beginning of another line of the log."""
+    if _knowledge(clues) > _knowledge(shorter):
+        return False
     for word, start in ((clues.value, shorter.value), (clues.wanted, shorter.wanted)):
         if word and start and word != start and word.startswith(start) and not shorter.partial:
             rest = word.removeprefix(start)

@@ -169,7 +169,10 @@ class _Case:
         if not (clues.fault or clues.found):  # every value fits
             return Verdict.FIELD_IN_DOUBT
         if place.trail is Trail.EXACT:
-            return Verdict.BAD
+            # A lone `status` or `spec` may be the last name of any trail.
+            if len(clues.trail) > 1 or clues.complete or clues.guess or clues.struct in {self.kind, f"{self.kind}List"}:
+                return Verdict.BAD
+            return Verdict.GOOD if self.peers.usual or place.stance is Stance.ASKS else Verdict.FIELD_IN_DOUBT
         by_schema = (place.stance is Stance.REFUSES) + self._schema_agrees()
         usual = self.peers.usual and not self.is_instant()
         of_type = not clues.of_text or any(type_of(value) != "string" for value in self.values)
@@ -205,6 +208,12 @@ class _Case:
             return True
         if clues.of_text and any(type_of(value) != "string" for value in self.values):
             return not (self.peers.right or conventions.name_shows(clues.fault, steps))
+        if (
+            clues.fault == "duration"
+            and "description" in self.schema
+            and not (self._schema_agrees() or self._by_name())
+        ):
+            return True  # it is documented as something else, whatever the other objects have there
         in_named_map = self.place.trail is Trail.LOOSE and steps[-1] is None
         return (self.may_be_either() and not in_named_map) or (
             clues.fault == "duration" and conventions.has_own_units(self.schema)

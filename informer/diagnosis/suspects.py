@@ -149,9 +149,10 @@ class Suspects:
     def _may_be_meant(self, path: Path) -> bool:
         """False for most values that are no strings, if the fault is one of text: every list and map is "no quantity"."""
         fault = self.clues.fault
-        if not self.clues.of_text or self._last or conventions.name_suggests(fault, path):
+        if not self.clues.of_text or self._last:
             return True
-        return conventions.schema_suggests(fault, schema_at(self.schema, path))
+        by_name = isinstance(path[-1], str) and conventions.name_suggests(fault, path)
+        return by_name or conventions.schema_suggests(fault, schema_at(self.schema, path))
 
     def places_of_name(self, raw: bytes) -> Iterator[Steps]:
         """The paths at which an object has a field with the last name of the trail."""

@@ -250,6 +250,11 @@ async def test_no_line_accuses_the_good_objects_of_another(server: FakeApiServer
             "spec.scale.count",
         ),
         (LIST + QUANTITY, [{"memory": "4g"}, {"memory": "512m"}], "spec.memory"),
+        (
+            OLD_GO.replace("string", "object").replace("ServicePort.port", "Job.spec").replace("int32", "[]v1.Step"),
+            [{"a": 1}],
+            "spec",
+        ),
         (OFFSET, [{"since": "2021-03-04T10:15:30+0000"}], "spec.since"),
         (SERDE_NULL, [{"note": None}, {"note": "a"}, {"note": "b"}, {}], "spec.note"),
         ("missing field `host`", [{"route": {}}, {"route": {"host": "a"}}], "spec.route.host"),
@@ -405,13 +410,22 @@ async def test_another_cluster(cli: Cli, monkeypatch: pytest.MonkeyPatch, tmp_pa
     assert "probably from another cluster" in found.err
 
 
+async def test_a_field_that_is_documented_as_something_else(server: FakeApiServer, cli: Cli) -> None:
+    """When other objects have durations by chance in a field that is described as a name, the value should only be possible."""
+    server.create(CRDS, nodepools_crd(account=TEXT | {"description": "The name of the account."}))
+    create(server, "a", {"account": "1w"})
+    create(server, "b", {"account": "10m"})
+    found = await cli("scan", "--error", LIST + WEEK, "-o", "json")
+    assert (found.json["bad"], fields(found.json["possible"])) == ([], ["a spec.account"])
+
+
 async def test_the_resource_that_the_user_names(server: FakeApiServer, cli: Cli) -> None:
     """When the line's type is no kind of the cluster, the named resource should count; when it is one, it should say so."""
     server.add_resource(SHOPS)
     create(server, "a", {"timeout": "1w"})
     assert (await cli("scan", "nodepools", "--error", f"failed to list *v1.Source: {WEEK}")).code == 1
     found = await cli("scan", "nodepools", "--error", f"failed to list *v1.Shop: {WEEK}")
-    assert (found.code, "kubectl patch" in found.out) == (2, False)
+    assert (found.code, "kubectl patch" in found.out) == (0, False)
     assert "the log names shops.v1.shop.test, which was not searched" in found.err
 
 

@@ -2,16 +2,43 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
 
-from tests.docs.pages import README, blocks
+from informer import Resource
+from informer.diagnosis.log import MAX_ERRORS
+from tests.docs.pages import README, ROOT, blocks, page, tables
 from tests.docs.test_cli_page import Shell, shell
 
 __all__ = ["shell"]
 
 pytestmark = pytest.mark.real_time
+
+
+async def test_the_examples(shell: Shell) -> None:
+    """When the page's commands run, they should print what it shows, and the report should have the members that it lists."""
+    prometheuses = Resource("monitoring.coreos.com", "v1", "prometheuses", kind="Prometheus")
+    shell.server.add_resource(prometheuses)
+    metadata = {"name": "main", "namespace": "metrics"}
+    shell.server.create(prometheuses, {"metadata": metadata, "spec": {"scrapeInterval": "1w"}})
+    commands = [line.strip().replace("kube-informer", "python -m informer") for line in blocks("diagnosis", "sh")]
+    assert [await shell.command(line) for line in commands] == [*zip((1, 0), blocks("diagnosis", "text"), strict=True)]
+
+    report = json.loads((await shell.command(f"{commands[0]} -o json"))[1])
+    scan = json.loads((await shell.command("python -m informer scan nodepools -A -o json"))[1])
+    rows = tables(page("diagnosis"))["In a script"]
+    assert report.keys() - scan.keys() == {row[0].strip("`") for row in rows if row[0].startswith("`")}
+    assert f"more than {MAX_ERRORS} different errors" in page("diagnosis")
+
+
+def test_what_the_output_says() -> None:
+    """When the page quotes the output, the command should have those words."""
+    source = (ROOT / "informer" / "cli" / "scan_error.py").read_text()
+    assert [
+        row[0] for row in tables(page("diagnosis"))["When nothing is found"] if row[0].strip("`") not in source
+    ] == []
 
 
 async def test_from_an_error(shell: Shell) -> None:

@@ -56,6 +56,8 @@ WIDGET = {
 ABOUT_WIDGETS = [
     "json: cannot unmarshal string into Go struct field ServicePort.port of type int32",
     "json: cannot unmarshal string into Go struct field WidgetSpec.items.spec.port of type int32",
+    "json: cannot unmarshal object into Go struct field Job.spec of type []v1.Step",
+    'json: unknown field "spec"',
     "quantities must match the regular expression",
     'invalid type: string "http", expected i32',
 ]
