@@ -317,7 +317,8 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
     began = asyncio.get_running_loop().time()
     await drain(api, nodes)
     assert (server.elapsed, server.refused) == (pytest.approx(250.5), 6 + 8)
-    assert sum(20 < one.time - began < 249 for one in server.requests) == 8
+    watches = server.watches()  # a quiet one is renewed
+    assert sum(20 < one.time - began < 249 for one in server.requests if one not in watches) == 8
 
 
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])

@@ -160,9 +160,10 @@ async def test_in_a_manager(
             "n1: drained",
         ]
         assert all(informer.health.synced for informer in manager.factory.informers)
-        sent = len(server.requests)
+        sent = len(server.requests) - len(server.watches())  # a quiet watch is renewed
         await asyncio.sleep(100)
-        assert (len(server.requests), len(caplog.records)) == (sent, 0 if may_read_budgets else 1)
+        unasked = len(server.requests) - len(server.watches()) - sent
+        assert (unasked, len(caplog.records)) == (0, 0 if may_read_budgets else 1)
     await running
 
 
