@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 
@@ -23,6 +23,7 @@ class Members(dict[str, Any]):
         instance: The instance itself.
         unset: The keys that the author has not set. Only pydantic records that.
         empty_defaults: The keys whose value is None or empty, like their default.
+        left_out: The keys that the class has and does not write for this instance.
         guessed: The name of the attribute, for each key that is only its camelCase.
         aliases: For a key, the others under which the class reads the same attribute.
     """
@@ -32,6 +33,7 @@ class Members(dict[str, Any]):
         self.instance = instance
         self.unset: set[str] = set()
         self.empty_defaults: set[str] = set()
+        self.left_out: Collection[str] = ()
         self.guessed: dict[str, str] = {}
         self.aliases: dict[str, Sequence[str]] = {}
 

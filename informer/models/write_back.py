@@ -59,7 +59,7 @@ class WriteBack:
         if typed and stored not in (None, UNKNOWN) and read is not None and same(written, read):
             return stored
         if isinstance(written, list):
-            return self._list(written, read, stored, path, typed=typed)
+            return self._list(written, read, stored, path, rule, typed=typed)
         return micro_time(written) if typed and _is_micro_time(stored) else written
 
     def _object(
@@ -104,16 +104,19 @@ class WriteBack:
             spared |= written.empty_defaults
         return spared
 
-    def _list(self, written: list[Any], read: Any, stored: Any, path: Path, *, typed: bool) -> list[Any]:
-        before = read_from(read, stored) if isinstance(read, list) and isinstance(stored, list) else []
+    def _list(self, written: list[Any], read: Any, stored: Any, path: Path, rule: Rule, *, typed: bool) -> list[Any]:
+        found = stored if isinstance(stored, list) else []
+        before = read_from(read, found) if isinstance(read, list) else []
         places = continued(written, [item for item, _ in before])
         items = []
         for n, item in enumerate(written):
             was, there = before[places[n]] if n in places else (None, None)
             items.append(self._value(item, was, there, (*path, n), Rule.ITEM, typed=typed))
         if any(isinstance(item, Members) and n not in places for n, item in enumerate(written)):
-            left = [before[n] for n in {*range(len(before))} - {*places.values()}]
-            if lost := sorted({key for was, there in left for key in _all_undeclared(was, there)}):
+            replaced = [before[n] for n in {*range(len(before))} - {*places.values()}]
+            if read is None and rule in {Rule.CHANGES, Rule.MERGE}:  # its class is no part of a model
+                replaced = [(written[n], found[m]) for n, m in continued(written, found).items()]
+            if lost := sorted({key for was, there in replaced for key in _all_undeclared(was, there)}):
                 self.warn_of_lost(path, ", ".join(lost[:10]))
         return items
 
@@ -168,7 +171,7 @@ def _undeclared(read: dict[str, Any], stored: Mapping[str, Any]) -> dict[str, An
 
 
 def _all_undeclared(read: Any, stored: Any) -> Iterator[str]:
-    if isinstance(read, dict) and isinstance(stored, dict):
-        yield from _undeclared(read, stored)
+    if isinstance(read, Members) and isinstance(stored, dict):
+        yield from _undeclared(read, stored).keys() - read.left_out
         for key, member in read.items():
             yield from (f"{key}.{one}" for one in _all_undeclared(member, stored.get(key)))

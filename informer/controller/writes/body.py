@@ -112,7 +112,7 @@ class BodyMaker:
 
     def _warn_of_lost(self, path: Path, fields: str) -> None:
         self.writer.warn_once(
-            f"in a write to {self.resource}, {path_text(path)} has a new item in place of one with {fields}, which the model"
+            f"in a write to {self.resource}, {path_text(path)} replaces an item that has {fields}, which its class"
             " does not declare. To keep that, declare it",
             (self.resource, path[:2], "lost"),
         )

@@ -132,8 +132,10 @@ class Encoder:
         """Return the members of an instance, or the text of another value."""
         cls = type(value)
         if is_generated(cls):
-            members = ((cls.attribute_map[name], getattr(value, name)) for name in cls.openapi_types)
-            return Members(value, ((key, member) for key, member in members if member is not None))
+            declared = {cls.attribute_map[name]: getattr(value, name) for name in cls.openapi_types}
+            members = Members(value, {key: member for key, member in declared.items() if member is not None})
+            members.left_out = declared.keys() - members.keys()
+            return members
         if keeps_own_rules(cls) and (self.is_read(cls) or not hasattr(cls, "to_dict")):
             return pydantic_json.dump(value, exclude_none=self.applies, is_read=self.is_read(cls))
         if attrs.has(cls) or dataclasses.is_dataclass(cls):
@@ -160,6 +162,7 @@ class Encoder:
             tag = [*written[: cls.__struct_config__.tag is not None]]
             return [*tag, *values][: len(written)]
         members, empty = Members(value, written), empty_defaults(value)
+        members.left_out = {*cls.__struct_encode_fields__} - written.keys()
         for name, key, member in zip(cls.__struct_fields__, cls.__struct_encode_fields__, values, strict=True):
             if key in members:
                 members[key] = _with_timedeltas(member, _in_iso) if self.is_read(cls) else member

@@ -283,7 +283,18 @@ async def test_an_item_in_place_of_another(server, caplog):
     found = await run(server, with_containers("attrs", name=(str, REQUIRED))[0], act)
     assert found["spec"]["containers"] == [{"name": "other", "image": "web:1"}]
     (text,) = warnings(caplog)
-    assert "spec.containers has a new item in place of one with args" in text
+    assert "spec.containers replaces an item that has args, which" in text
+
+
+@each_library
+async def test_items_of_a_class_that_is_no_model(server, library, caplog):
+    """When no model reads the class of an item, the list should be replaced, and a warning should name what is lost."""
+    create(server, {"containers": [WEB]})
+    item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
+    await once(server, lambda _, context: context.patch({"spec": {"containers": [item]}}))
+    assert server.objects(WEBSITES)[0]["spec"] == {"containers": [{"name": "web", "image": "web:2"}]}
+    (text,) = warnings(caplog)
+    assert "spec.containers replaces an item that has args, which its class does not declare" in text
 
 
 async def test_a_dict_replaces_an_item(server):
