@@ -17,8 +17,8 @@ from informer.client.http.server_warnings import log_warnings
 from informer.client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
-# aiohttp has public names for only some. The buffer tells most sessions apart: both clients ask for 2 MiB.
-_SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares", "_read_bufsize")
+# aiohttp has public names for only some, and older versions lack the last two.
+_SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares")
 # What aiohttp raises, depending on how far it got, when its session is closed before a request has a connection. Replacing the
 # client's certificate closes the session, and so does closing the client, so it is no bug then.
 _SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
@@ -88,14 +88,19 @@ async def with_own_connections(api: Any) -> Any:
 
 
 def _traits(session: Any) -> list[object]:
-    """Return what tells a session that a program has made from the one that its client would make."""
-    connector = getattr(session, "connector", None)
-    tls = getattr(connector, "_ssl", None)
+    """Return what tells a session that a program has made from the one that its client would make.
+
+    The buffer tells most apart: both clients ask for 2 MiB. Should aiohttp hide that or the TLS settings, every session counts as
+    the program's, and so none is passed by.
+    """
+    connector, unknown = getattr(session, "connector", None), object()
+    tls = getattr(connector, "_ssl", unknown)
     traces = [one for one in getattr(session, "trace_configs", None) or () if not redirects.is_our_trace(one)]
     return [
         type(session),
         type(connector),
         len(traces),
+        getattr(session, "_read_bufsize", unknown),
         (tls.verify_mode, tls.cert_store_stats()) if isinstance(tls, ssl.SSLContext) else tls,
         *(getattr(session, name, None) for name in _SESSION_SETTINGS),
     ]

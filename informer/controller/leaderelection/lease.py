@@ -176,7 +176,7 @@ class Lease:
         api = api or await api_client.with_own_connections(self._api)
         path, answered = _LEASES.path(self._namespace, name), False
         try:
-            with pool.one_more_connection(api):  # it may be the program's own client
+            with pool.without_queueing(api):  # it may be the program's own client
                 text = await request(api, method, path, body=body, timeout=self.request_timeout)
             answered = True
         except ApiError as error:

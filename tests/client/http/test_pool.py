@@ -91,6 +91,52 @@ async def test_the_session_of_the_program(
         assert [one.headers.get("x-gateway") for one in server.requests] == ["1"] * (6 + 6 + 3)
 
 
+async def test_a_lease_does_not_queue() -> None:
+    """When the program's session is full and more of its requests wait, each renewal should be on time, and the limit hold some back."""
+    async with FakeApiServer([WIDGETS, LEASES]) as server, server.api_client() as api:
+        await api.rest_client.close()
+        session = api.rest_client.pool_manager = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=2))
+
+        async def watch() -> None:
+            async with session.get(f"{server.url}{WIDGETS.path()}?watch=1") as response:
+                await response.read()
+
+        async with asyncio.TaskGroup() as group, LeaderElector(api, "operator").lead() as leadership:
+            watches = []
+            for _ in range(60):  # aiohttp gives a new request an idle connection even beyond the limit
+                watches.append(group.create_task(watch()))
+                await asyncio.sleep(1)
+            leadership.check()
+            assert sum(one.verb == "update" for one in server.requests) >= 29  # one in two seconds
+            assert sum(one.verb == "watch" for one in server.requests) < len(watches)
+            for one in watches:
+                one.cancel()
+
+
+class FixedConnector(aiohttp.TCPConnector):
+    """As if aiohttp kept its limit in a way that cannot be changed."""
+
+    _limit = property(lambda _: 4, lambda *_: None)  # type: ignore[assignment]
+
+
+async def test_a_limit_that_cannot_be_raised(caplog: pytest.LogCaptureFixture) -> None:
+    """When the pool cannot grow, watches should leave room for writes, and the others say what to change until there is room."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        await api.rest_client.close()
+        api.rest_client.pool_manager = aiohttp.ClientSession(connector=FixedConnector())
+        async with InformerFactory(api) as late:
+            async with InformerFactory(api) as early:
+                await early.informer(WIDGETS, namespace=[*"abc"]).wait_for_sync(timeout=5)
+                await asyncio.sleep(1)
+                informer = late.informer(WIDGETS, namespace="d")
+                await asyncio.sleep(1)
+                body = {"apiVersion": WIDGETS.api_version, "kind": WIDGETS.kind, "metadata": {"name": "one"}}
+                await request(api, "POST", WIDGETS.path("d"), body=body, timeout=5)
+                assert "raise connection_pool_maxsize" in caplog.text
+            await asyncio.sleep(60)
+            assert [one.name for one in informer.lister.list()] == ["one"]
+
+
 def test_too_many_open_files() -> None:
     """When the process may open no more files, the error should name the limit."""
     with pytest.raises(ApiError, match="raise `ulimit -n`"), transport.errors_as_api_error("watch pods", 1):
