@@ -194,7 +194,7 @@ class Kubeconfig:
 
     def context(self, name: str | None) -> Context:
         """Return a context with its cluster and its user."""
-        entry = self._find("context", name, _ContextEntry) if name else None
+        entry = None if name is None else self._find("context", name, _ContextEntry)
         if entry is None:
             missing = f"context {name}" if name else "current-context"
             raise config_error(f"{os.pathsep.join(self.files)} has no {missing}; {self._choices('context')}")
@@ -239,7 +239,7 @@ def find_context(path: str | None, name: str | None) -> Context:
     if not kubeconfig.files:
         fix = "set KUBECONFIG to the path of one" if path is None else "check the path"
         raise config_error(f"there is no kubeconfig at {os.pathsep.join(map(_show, paths)) or 'an empty path'}; {fix}")
-    return kubeconfig.context(name)
+    return kubeconfig.context(name or "")  # a context may have no name
 
 
 def digest(paths: Sequence[str]) -> int:

@@ -13,6 +13,8 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 
+from attrs import Factory, define
+
 from informer.client.connection import issuer, token_storage
 from informer.client.connection.errors import ConfigError
 from informer.client.connection.kubeconfig import Kubeconfig, User
@@ -26,8 +28,24 @@ _EARLY_SECONDS = 10.0
 """As in client-go, a token is renewed so long before its end."""
 _LOGIN = ("idp-issuer-url", "client-id")
 _TOKENS = ("id-token", "refresh-token")
-# Tokens that could not be stored, by the outdated ones in the file. So the clients of one process still share a login.
-_unstored: dict[tuple[str | None, ...], dict[str, str]] = {}
+_NOT_IN_FILE = "the file lacks this login now"
+
+
+@define(repr=False)
+class _Chain:
+    """Tokens that this process has traded one for the next.
+
+    Attributes:
+        newest: The only ones that are still valid.
+        problem: Why they are not in the kubeconfig.
+    """
+
+    newest: dict[str, str] = Factory(dict)
+    problem: str = ""
+
+
+# By the `_key` of each link, about 100 bytes for a renewal. A file that is read-only, or that was put back, has an old link.
+_chains: dict[int, _Chain] = {}
 
 
 async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
@@ -42,7 +60,8 @@ async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
     if "id-token" in config and not claims(config["id-token"]):
         raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again", ValueError)
     until = time.time() + (ahead if "refresh-token" in config else 0)
-    if _due(config) <= until:
+    chain = _chains.get(_key(user, config))
+    if _due(config) <= until or (chain and chain.problem == _NOT_IN_FILE):  # somebody may have been writing it
         async with token_storage.locked(user.file):
             config = await _renew(user, until)
     return config["id-token"], _due(config)
@@ -54,33 +73,46 @@ def subject(user: User) -> object:
 
 
 async def _renew(user: User, until: float) -> dict[str, str]:
-    in_file = _read_again(user)
-    key = tuple(map(in_file.get, _LOGIN + _TOKENS))
-    config = in_file | _unstored.get(key, {})
-    if not _is_same_login(_config(user), config):  # it is neither used nor overwritten
-        in_file, config = {}, _config(user)
+    config, in_file = _config(user), _read_again(user)
+    if _is_same_login(config, in_file):  # another is neither used nor overwritten
+        config = in_file
+    chain = _chains.setdefault(_key(user, config), _Chain())
+    config = _keep(user, config | chain.newest)
     if _due(config) > until:
-        return _keep(user, config)
+        await _store(user, chain)
+        return config
     try:
         async with asyncio.timeout(_SECONDS):
             new = await issuer.refresh(user, config)
     except TimeoutError:
         raise user.error(f"the issuer gave no answer within {_SECONDS:g} s; check idp-issuer-url", OSError) from None
     config = _keep(user, config | new)
-    tokens = {name: config[name] for name in _TOKENS if name in config}
-    if in_file:
-        first_time, _unstored[key] = key not in _unstored, tokens
-        try:
-            await token_storage.store(user, tokens, in_place_of=in_file.get("refresh-token"))
-        except (OSError, ValueError) as error:
-            if first_time and tokens["refresh-token"] != in_file.get("refresh-token"):
-                problem = f"cannot store the new refresh-token: {getattr(error, 'strerror', None) or error}"
-                _log.warning("%s", user.error(f"{problem}; other programs may have to log in again"))
-        else:
-            del _unstored[key]
+    chain.newest = {name: config[name] for name in _TOKENS if name in config}
+    _chains[_key(user, config)] = chain
+    await _store(user, chain)
     if "id-token" not in new:
         raise user.error("the issuer sent no id_token; log in again, with the scope openid")
     return config
+
+
+async def _store(user: User, chain: _Chain) -> None:
+    """Write the newest tokens into the kubeconfig, if that has older ones of the same chain."""
+    in_file = _read_again(user)
+    problem = "" if in_file else _NOT_IN_FILE
+    if _chains.get(_key(user, in_file)) is chain and in_file != in_file | chain.newest:
+        try:
+            if not await token_storage.store(user, chain.newest, in_place_of=in_file.get("refresh-token")):
+                problem = _NOT_IN_FILE
+        except (OSError, ValueError) as error:
+            problem = str(getattr(error, "strerror", None) or error)
+    if problem not in {"", chain.problem} and chain.newest.get("refresh-token") != in_file.get("refresh-token"):
+        text = f"cannot store the new refresh-token: {problem}; other programs may have to log in again"
+        _log.warning("%s", user.error(text))
+    chain.problem = problem
+
+
+def _key(user: User, config: Mapping[str, str]) -> int:
+    return hash((user.file, *map(config.get, _LOGIN + _TOKENS)))
 
 
 def _read_again(user: User) -> dict[str, str]:

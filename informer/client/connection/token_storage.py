@@ -46,8 +46,8 @@ async def locked(path: str) -> AsyncIterator[None]:
         yield
 
 
-async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | None) -> None:
-    """Set fields of a user's `auth-provider`, if its refresh token is still `in_place_of`: a new login may have come between.
+async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | None) -> bool:
+    """Set fields of a user's `auth-provider`. False unless its refresh token is still `in_place_of`: a new login may have come.
 
     Raises:
         OSError: The file cannot be written.
@@ -64,7 +64,10 @@ async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | Non
         try:
             await _try_for(_KUBECTL_SECONDS, lock_as_kubectl)
         finally:  # also when this is cancelled: the issuer has taken the old token
-            _update(path, user.name, tokens, in_place_of)
+            content = _with_tokens(path.read_bytes(), user.name, tokens, in_place_of)
+            if content is not None:
+                _write(path, content)
+    return content is not None
 
 
 async def _try_for(seconds: float, lock: Callable[[], None]) -> None:
@@ -86,10 +89,7 @@ def _find_writable(name: str) -> Path:
     return path
 
 
-def _update(path: Path, user: str, tokens: Mapping[str, str], in_place_of: str | None) -> None:
-    content = _with_tokens(path.read_bytes(), user, tokens, in_place_of)
-    if content is None:
-        return
+def _write(path: Path, content: bytes) -> None:
     try:
         _replace(path, content)
     except OSError as error:

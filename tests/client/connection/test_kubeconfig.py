@@ -86,6 +86,12 @@ async def test_in_a_pod(pod: Path, monkeypatch: pytest.MonkeyPatch, content: str
 
 
 @pytest.mark.usefixtures("pod")
+async def test_a_context_without_a_name(tmp_path: Path) -> None:
+    """When there is no current context and one has no name, it should take that one, as kubectl does."""
+    async with connect(write(tmp_path / "config", **{"": {"token": "t"}})) as api:
+        assert (api.context, api.configuration.api_key) == ("", {"BearerToken": "Bearer t"})
+
+
 async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """When the kubeconfig is a pipe, it should serve every connection of the process, which never falls back to the pod."""
     reading, writing = os.pipe()

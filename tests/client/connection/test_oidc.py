@@ -16,7 +16,6 @@ from typing import Any
 import pytest
 
 from informer import connect
-from informer.client.connection import oidc
 from informer.client.http.single_request import request
 from informer.codec import kube_yaml
 from tests.kubeconfigs import failure, isolate, write
@@ -38,7 +37,6 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, ssl.SSLCo
 @pytest.fixture
 async def provider(authority: tuple[Path, ssl.SSLContext], monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Provider]:
     monkeypatch.setenv("SSL_CERT_FILE", str(authority[0]))
-    monkeypatch.setattr(oidc, "_unstored", {})
     async with serving(Provider(), authority[1]) as provider:
         yield provider
 
@@ -194,6 +192,34 @@ async def test_another_person(provider: Provider, path: Path) -> None:
         content = write(path, provider.url, me=theirs).read_bytes()
         await request(api, "GET", "/api", timeout=60)
     assert (path.read_bytes(), len(provider.issued), "theirs" in provider.received) == (content, 2, False)
+
+
+@pytest.mark.parametrize("meanwhile", ["", "users: [", None], ids=["empty", "half", "missing"])
+async def test_a_file_that_is_being_written(provider: Provider, path: Path, meanwhile: str | None) -> None:
+    """When the file is not whole during a renewal, the new tokens should be stored once it is back, without another renewal."""
+    provider.lifetime = 5
+    async with connect(path) as api:
+        content, provider.lifetime = path.read_bytes(), 3600
+        path.unlink()
+        if meanwhile is not None:
+            path.write_text(meanwhile)
+        await request(api, "GET", "/api", timeout=60)
+        path.write_bytes(content)
+        await asyncio.sleep(61)
+        await request(api, "GET", "/api", timeout=60)
+    assert (stored(path)["refresh-token"], len(provider.received)) == (provider.refresh_token, 2)
+
+
+@pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
+async def test_an_old_copy_comes_back(provider: Provider, path: Path, token: str | None) -> None:
+    """When something puts the first kubeconfig back again and again, no refresh token should be sent twice."""
+    content, provider.lifetime = write(path, provider.url, me=provider.user(**{"id-token": token})).read_bytes(), 5
+    async with connect(path) as api:
+        for _ in range(3):
+            path.write_bytes(content)
+            await request(api, "GET", "/api", timeout=60)
+    assert len(set(provider.received)) == len(provider.received) == 4
+    assert stored(path)["refresh-token"] == provider.refresh_token
 
 
 async def test_no_id_token(provider: Provider, path: Path) -> None:
