@@ -17,7 +17,7 @@ from informer.core.resource import Resource
 from informer.listerwatcher import timeouts
 
 _AT_ONCE = 10
-_CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 
 @frozen
@@ -101,7 +101,7 @@ class Discovery:
         if found:
             return core | {_text(group, "name"): _versions(group) for group in _objects(found, "groups")}
         # A server of custom resources alone (an apiextensions-apiserver) keeps no list of groups; its CRDs are one.
-        crds = _objects(await document(self._api, _CRDS), "items")
+        crds = _objects(await document(self._api, CRDS), "items")
         groups = sorted({_text(crd.get("spec"), "group") for crd in crds})
         return core | {group: await self.versions(group) for group in groups} | {"apiextensions.k8s.io": ("v1",)}
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from attrs import Factory, define, evolve
 
-from informer.client.discovery import document
+from informer.client.discovery import CRDS, document
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.core.errors import ApiError
@@ -40,6 +40,9 @@ POLL_SECONDS = 15.0
 AGREEMENT_SECONDS = 600.0
 AGREEMENT_ANSWERS = 10
 """For so long, and so often in a row, servers must lack the kind before objects that were never deleted count as gone."""
+_API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
+_CUSTOM_K8S_GROUPS = (".networking.k8s.io", ".storage.k8s.io", "autoscaling.k8s.io")
+"""The ends of those groups under `k8s.io` that are known to come from CRDs, such as that of the Gateway API."""
 
 
 class OptionalListerWatcher:
@@ -48,8 +51,9 @@ class OptionalListerWatcher:
     A watch from that version polls, and expires once the kind is there; a real watch expires once it is gone. The
     reflector lists again in both cases, and needs to know nothing of this.
 
-    The objects of a CRD are deleted before it goes. If some are left, the answer more likely comes from the older of two
-    API servers (kubernetes#98548). That is an error at first, so the reflector keeps them and tries other connections.
+    The objects of a CRD are deleted before it goes. If some are left, the answer may come from the older of two API servers
+    (kubernetes#98548). Unless the CRD is seen to be gone, that is an error at first, so the reflector keeps them and tries
+    other connections.
     """
 
     def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
@@ -160,7 +164,7 @@ class OptionalListerWatcher:
         others = f"the server has it only as {excerpt(', '.join(versions))}"
         if versions and self._installed:  # its objects are still there
             raise ApiError(f"{self.resource} is no longer served; {others}", status=404, reason=error.reason)
-        if self._present.keys:
+        if self._present.keys and not await _definition_is_gone(self._api, self.resource):
             self._require_agreement(error)
         level = logging.WARNING if versions else logging.INFO
         text = "%s is not installed%s; its informer is empty until it is"
@@ -202,6 +206,26 @@ class _Keys:
         self.keys.discard(key)
         if self._listed is not None:
             self._listed.discard(key)
+
+
+async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
+    """True if the kind needs a CRD or an APIService, and has neither. Those are in etcd, so one server speaks for all."""
+    group = resource.group
+    if "." not in group or (group.endswith(".k8s.io") and not group.endswith(_CUSTOM_K8S_GROUPS)):
+        return False  # a newer server may have it built in
+    name = f"{resource.plural}.{group}"
+    try:
+        await document(api, f"{CRDS}/{name}")
+    except ApiError as error:
+        if error.status != 404 or f'"{name}" not found' not in error.message:  # a proxy's 404 does not say so
+            return False
+    else:
+        return False
+    try:
+        spec = (await document(api, f"{_API_SERVICES}/{resource.version}.{group}")).get("spec")
+    except ApiError as error:
+        return error.status == 404
+    return isinstance(spec, dict) and not spec.get("service")  # without a service, it stands for the group's other CRDs
 
 
 async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:

@@ -35,6 +35,7 @@ class FakeCluster:
         self._random = random.Random(seed)
         self._history = History()
         self._served: dict[PathParts, Served] = {}
+        self._removed: set[PathParts] = set()
         self._objects = Objects(self._history, self._served, now, self._random)
         for resource in resources:
             self.add_resource(resource)
@@ -69,6 +70,7 @@ class FakeCluster:
         status = rules.status if status is None else status
         scale = rules.scale if scale is None else scale
         self._served[path] = Served(resource, self._history.table(), kind, status, typed_items, validate, scale)
+        self._removed.discard(path)
 
     def remove_resource(self, resource: Resource) -> None:
         """Stop serving a resource, as deleting its CRD does: its objects are deleted, and its paths are 404."""
@@ -76,6 +78,7 @@ class FakeCluster:
         for key in list(served.table.objects):
             self._objects.remove(served, key)
         del self._served[_path(resource)]
+        self._removed.add(_path(resource))
 
     # ------------------------------------------------------------------ objects, without HTTP
 

@@ -98,7 +98,7 @@ class FakeApiServer(FakeCluster):
         self._site = Site(self._answer, now, host, port)
         self.requests: list[RecordedRequest] = self._site.requests
         self._watches = WatchServer(self._history, self.watch_rules, self._random, self._site.notify)
-        self._router = Router(self._served, self._objects, self._watches, self.faults, git_version)
+        self._router = Router(self._served, self._removed, self._objects, self._watches, self.faults, git_version)
 
     # ------------------------------------------------------------------ start and stop
 
@@ -233,7 +233,9 @@ class FakeApiServer(FakeCluster):
         """
         plurals = {(one.resource.group, one.kind): one.resource.plural for one in self._served.values()}
         for_manager = bool(self.requests) and LAST_ENTERED.get(self.url, 0.0) >= self._made_at
-        return rbac.role(name, self.requests, namespace, plurals, for_manager=for_manager)
+        # An optional informer asks these, and does without the answer.
+        needed = [one for one in self.requests if not self._router.asks_for_removed_definition(one)]
+        return rbac.role(name, needed, namespace, plurals, for_manager=for_manager)
 
     def add_subresource(self, resource: Resource, name: str, handler: SubresourceHandler) -> None:
         """Serve POSTs to a subresource, such as `eviction` of pods.

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from yarl import URL
 
-from informer import InformerFactory, InformerOptions, KubeObject, SharedInformer
+from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
 from informer.client.http.single_request import request
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Exchange, Proceed
@@ -280,11 +280,43 @@ async def test_a_new_informer_meets_the_older_server(server: FakeApiServer) -> N
         assert "a/first" in informer.lister
 
 
-async def test_an_uninstall_that_no_watch_saw(server: FakeApiServer) -> None:
-    """When every answer says for ten minutes that the kind is gone, its objects should count as deleted."""
-    async with following(server.url, optional=True) as informer:
+@pytest.mark.parametrize("group", ["example.test", "gateway.networking.k8s.io"])
+async def test_an_uninstall_before_the_first_watch(group: str) -> None:
+    """When a CRD is gone before a watch saw its objects go, they should count as deleted at once, and the role not grow."""
+    routes = Resource(group, "v1", "routes", kind="Route")
+    async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(routes, {"metadata": {"name": "r", "namespace": "a"}})
+        informer = factory.informer(routes, namespace="a", optional=True)
+        await informer.wait_for_sync(timeout=10)
         with server.drop_events():
-            server.remove_resource(WIDGETS)
+            server.remove_resource(routes)
+        await asyncio.sleep(1)
+        assert (informer.health.state, informer.health.installed, len(informer.lister)) == ("live", False, 0)
+        assert server.role("operator", namespace="a").count("resources:") == 1
+
+
+@pytest.mark.parametrize(
+    ("group", "plural", "answer"),
+    [
+        ("example.test", "customresourcedefinitions", faults.status_answer(403, "Forbidden", "no")),
+        ("example.test", "customresourcedefinitions", faults.Answer(404, "no route")),
+        ("example.test", "customresourcedefinitions", faults.Answer(200, {"spec": {}})),
+        ("example.test", "apiservices", faults.status_answer(403, "Forbidden", "no")),
+        ("example.test", "apiservices", faults.Answer(200, {"spec": {"service": {"name": "extension"}}})),
+        ("resource.k8s.io", "apiservices", faults.Pass()),
+        ("policy", "apiservices", faults.Pass()),
+    ],
+)
+async def test_an_uninstall_without_proof(group: str, plural: str, answer: faults.Fault) -> None:
+    """When nothing proves that a kind is gone for all servers, its objects should count as deleted after ten minutes."""
+    routes = Resource(group, "v1", "routes", kind="Route")
+    async with FakeApiServer([routes]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(routes, {"metadata": {"name": "r"}})
+        server.faults.add(match("get", when=lambda one: one.plural == plural), answer, times=None)
+        informer = factory.informer(routes, optional=True)
+        await informer.wait_for_sync(timeout=10)
+        with server.drop_events():
+            server.remove_resource(routes)
         await asyncio.sleep(590)
         assert len(informer.lister) == 1
         await asyncio.sleep(80)

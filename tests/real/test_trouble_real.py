@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 import pytest
 from attrs import evolve
 
-from informer import InformerFactory, Resource
+from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, Resource
+from informer.client.optional import OptionalListerWatcher
+from informer.health.status import NOT_INSTALLED
 from tests.controller.managing import Calls, managing, named
 from tests.real.clusters import Cluster, may_read, wait_until
 
@@ -47,6 +49,31 @@ async def test_an_optional_kind(core: Cluster, monkeypatch: pytest.MonkeyPatch) 
         await core.delete(CRDS, f"gadgets.{gadgets.group}")
         await until(lambda: not informer.health.installed)
         assert informer.size == 0
+
+
+async def test_an_uninstall_during_an_outage(core: Cluster) -> None:
+    """When a CRD is deleted while no watch is open, the server's word that it is gone should empty the cache."""
+    widgets = await core.widgets()
+    await core.create(widgets, named(f"{await core.namespace()}/w"))
+    await core.discovered(widgets)
+    source = OptionalListerWatcher(ApiListerWatcher(core.client, widgets), core.client)
+    assert len((await source.list(ListOptions())).items) == 1
+    await core.delete(CRDS, f"widgets.{widgets.group}")
+
+    async def uninstalled() -> bool:
+        with suppress(ApiError):  # while the server's parts disagree
+            return (await source.list(ListOptions(limit=None))).resource_version == NOT_INSTALLED
+        return False
+
+    async def unserved() -> bool:
+        try:
+            await ApiListerWatcher(core.client, widgets).list(ListOptions())
+        except ApiError as error:
+            return error.status == 404
+        return False
+
+    await wait_until(unserved)  # an empty list before that would show the source that no objects are left
+    await wait_until(uninstalled)
 
 
 async def test_a_version_is_no_longer_served(core: Cluster) -> None:

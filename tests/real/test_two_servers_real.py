@@ -172,7 +172,7 @@ async def test_restarted(server: OwnServer) -> None:
         it.front.ports = [it.second.port]
         await it.front.cut()
         await until(lambda: "another may have it" in str(budgets.health.last_error))
-        it.front.ports = [it.second.port, it.good]
+        it.front.ports = [it.good]  # each further miss would cost up to a minute of backoff
         await until(lambda: budgets.health.state == "live")
         assert (deleted, len(budgets.lister), budgets.health.installed) == ([], 1, True)
     assert it.stream.longest_lie < SLACK

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from attrs import Factory, define
 
@@ -11,11 +11,14 @@ from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, discovery
 from informer.testing.apiserver.exchange import Exchange
 from informer.testing.apiserver.objects import Objects, Served, Subresource
+from informer.testing.apiserver.requests import RecordedRequest
 from informer.testing.apiserver.verbs import Verbs
 from informer.testing.apiserver.watches import WatchServer
 from informer.testing.faults import Faults, Match, match
 
 USER = "system:serviceaccount:default:operator"
+_CRDS = Resource("apiextensions.k8s.io", "v1", "customresourcedefinitions", namespaced=False)
+_API_SERVICES = Resource("apiregistration.k8s.io", "v1", "apiservices", namespaced=False)
 
 
 @define(eq=False)
@@ -23,6 +26,7 @@ class Router:
     """Answers every request, or raises the `StatusError` that does. More subresources: `FakeApiServer.add_subresource`."""
 
     served: Mapping[tuple[str, str, str], Served]
+    removed: Collection[tuple[str, str, str]]
     objects: Objects
     watches: WatchServer
     faults: Faults
@@ -46,6 +50,14 @@ class Router:
         """Take every refusal for a resource back."""
         self.denials = [denial for denial in self.denials if denial.resource != resource]
 
+    def asks_for_removed_definition(self, request: RecordedRequest) -> bool:
+        """True for a GET of the CRD or the APIService of a resource that was removed."""
+        return request.verb == "get" and any(
+            (request.asks_for(_CRDS) and request.name == f"{plural}.{group}")
+            or (request.asks_for(_API_SERVICES) and request.name == f"{version}.{group}")
+            for group, version, plural in self.removed
+        )
+
     async def _serve(self, exchange: Exchange) -> None:
         request = exchange.request
         if self.tokens is not None and exchange.bearer_token not in self.tokens:
@@ -54,6 +66,8 @@ class Router:
             await self._discover(exchange)
             return
         served = self.served.get((request.group, request.version, request.plural))
+        if served is None and self.asks_for_removed_definition(request):
+            raise api_errors.not_found(_CRDS if request.asks_for(_CRDS) else _API_SERVICES, request.name)
         if served is None or (request.namespace and not served.resource.namespaced):
             raise api_errors.no_such_resource()
         if served.resource.namespaced and not request.namespace and request.verb not in ("list", "watch"):
