@@ -55,7 +55,7 @@ from informer.models.duration import Duration
 from informer.models.metadata import Metadata
 from informer.models.quantity import Quantity
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __all__ = [
     "Added",
