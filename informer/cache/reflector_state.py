@@ -19,6 +19,7 @@ from attrs import define, field
 
 from informer.cache.renewals import Renewals
 from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
+from informer.core.versions import is_older
 from informer.listerwatcher.protocol import ListOptions
 from informer.listerwatcher.storage_errors import is_storage_error
 from informer.listerwatcher.timeouts import WATCH_OVERDUE
@@ -414,13 +415,3 @@ def _lost_event(error: Exception) -> bool:
     return isinstance(error, StreamBrokenError | ItemTooLargeError) or (
         isinstance(error, ApiError) and error.reason == "StorageReadError"
     )
-
-
-def is_older(one: str, other: str) -> bool:
-    """True when both are decimals, and the first is lower."""
-    return is_decimal(one) and is_decimal(other) and (len(one), one) < (len(other), other)
-
-
-def is_decimal(version: str) -> bool:
-    """True for a version that may be ordered: a decimal without leading zeros (Kubernetes 1.35 made that official)."""
-    return version.isascii() and version.isdigit() and version[0] != "0" and len(version) <= 1000

@@ -9,11 +9,11 @@ from itertools import islice
 from typing import Any, Generic, TypeVar
 
 from informer.cache.handlers import HandlerRegistry
-from informer.cache.reflector_state import is_decimal, is_older
 from informer.cache.state import Delta, IndexData, State, StorePendingList
 from informer.core._aio import BackgroundTasks, TimeSlice
 from informer.core.changes import Added, Quarantined, Removed, Updated
 from informer.core.errors import ErrorLog
+from informer.core.versions import is_decimal, is_older
 from informer.health.metrics import Recorder
 from informer.listerwatcher.protocol import Bookmark, Deleted, Item, Withheld
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from informer.cache.reflector_state import is_decimal, is_older
 from informer.controller.writes.writer import LastWrite, ObjectId, Write, Writer, object_id
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
+from informer.core.versions import is_decimal, is_older
 from informer.informers.shared_informer import SharedInformer
 
 _MAX_UNSEEN = 10_000

@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 
 from attrs import Factory, define, field, frozen
 
-from informer.cache.reflector_state import is_older
 from informer.codec import raw_json
 from informer.controller.failures import is_gone
 from informer.controller.writes.body import BodyMaker, OwnModel, Target
@@ -23,6 +22,7 @@ from informer.core.objects import KubeObject, make_key
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.core.tasks import create_task
+from informer.core.versions import is_older
 from informer.listerwatcher import timeouts
 from informer.models.reader import Reader
 

@@ -10,7 +10,6 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 from attrs import Factory, frozen
 
-from informer.cache.reflector_state import is_older
 from informer.client.discovery import Discovery
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
@@ -23,6 +22,7 @@ from informer.core.errors import ApiError, InformerError
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 from informer.core.selectors import name_selector
+from informer.core.versions import is_older
 from informer.informers.shared_informer import SharedInformer
 from informer.listerwatcher import timeouts
 

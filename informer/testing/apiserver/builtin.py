@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 from attrs import evolve, frozen
 
 from informer.core.resource import Resource, built_in_kind
-from informer.testing.apiserver.metadata import DNS_LABEL, PATH_SEGMENT, SERVICE_NAME, SUBDOMAIN, Syntax
+from informer.testing.apiserver.metadata_rules import DNS_LABEL, PATH_SEGMENT, SERVICE_NAME, SUBDOMAIN, Syntax
 
 Object: TypeAlias = dict[str, Any]
 

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, TypeAlias
 from attrs import Factory, define, field, frozen
 
 from informer.core.resource import Resource
-from informer.testing.apiserver import api_errors, encoding, metadata, patches
+from informer.testing.apiserver import api_errors, encoding, metadata_rules, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
 from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports
 from informer.testing.apiserver.history import History, Key, Stored, Table
@@ -239,8 +239,8 @@ class Objects:
         """PATCH. A resource version inside is compared like a PUT's."""
         before = served.get(key).copy()
         after = patches.patched(before, patch)
-        if not options.direct and not metadata.type_error(before.get("metadata")):
-            error = metadata.type_error(after.get("metadata") if isinstance(after, dict) else [])
+        if not options.direct and not metadata_rules.type_error(before.get("metadata")):
+            error = metadata_rules.type_error(after.get("metadata") if isinstance(after, dict) else [])
             if error:
                 raise api_errors.invalid(served.resource, key[1], served.kind, [("patch", "Invalid value", error)])
         return self._update(served, key, after, options)
@@ -435,7 +435,7 @@ class Objects:
         alive = not options.direct and not old.metadata.get("deletionTimestamp")
         for member in ("uid", "deletionTimestamp") if alive else ("uid",):
             if meta.get(member) and meta[member] != old.metadata.get(member):
-                fault = metadata.invalid(member, meta[member], "field is immutable")
+                fault = metadata_rules.invalid(member, meta[member], "field is immutable")
                 raise api_errors.invalid(served.resource, old.key[1], served.kind, [fault])
 
     @staticmethod
@@ -508,20 +508,20 @@ class Objects:
 
 def _metadata(obj: Mapping[str, Any], options: WriteOptions) -> Object:
     meta = obj.get("metadata") or {}
-    return dict(meta) if options.direct else metadata.decoded(meta)
+    return dict(meta) if options.direct else metadata_rules.decoded(meta)
 
 
 def _metadata_errors(served: Served, meta: Mapping[str, Any], options: WriteOptions) -> list[Cause]:
     rules, name = served.built_in or BuiltIn(finalizers_need_domain=False), str(meta.get("name", ""))
-    causes = [metadata.invalid("name", name, error) for error in rules.names.errors(name)]
-    if metadata.type_error(meta):
+    causes = [metadata_rules.invalid("name", name, error) for error in rules.names.errors(name)]
+    if metadata_rules.type_error(meta):
         return causes  # a test has broken it on purpose; a client does not get this far
     if prefix := meta.get("generateName"):
         whole = re.sub(r".-$", "a", prefix)
-        causes += [metadata.invalid("generateName", prefix, error) for error in rules.names.errors(whole)]
-    causes += metadata.malformed(meta)
+        causes += [metadata_rules.invalid("generateName", prefix, error) for error in rules.names.errors(whole)]
+    causes += metadata_rules.malformed(meta)
     if not options.direct:
-        causes += metadata.for_clients(meta, finalizers_need_domain=rules.finalizers_need_domain)
+        causes += metadata_rules.for_clients(meta, finalizers_need_domain=rules.finalizers_need_domain)
     return causes
 
 

@@ -9,7 +9,7 @@ from typing import Any, get_args
 from attrs import define
 
 from informer.codec import kube_yaml
-from informer.testing.apiserver import api_errors, metadata, scale
+from informer.testing.apiserver import api_errors, metadata_rules, scale
 from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import decode, encode
 from informer.testing.apiserver.exchange import Exchange
@@ -117,7 +117,7 @@ class Verbs:
             raise api_errors.bad_request(
                 f"invalid object type: the body must be a {served.kind} of {served.api_version}"
             )
-        if error := metadata.apply_error(config.get("metadata") or {}):
+        if error := metadata_rules.apply_error(config.get("metadata") or {}):
             raise StatusError(500, "", f"failed to create typed patch object: {error}")
         created, stored = self.objects.apply(served, key, config, _options(request), force=request.flag("force"))
         return (201 if created else 200), stored.whole
@@ -232,7 +232,7 @@ def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
         # A built-in kind may leave both out. For a custom resource, another kind is a matter of validation.
         if found != value and (found if served.built_in else name != "kind" or not found):
             raise api_errors.bad_request(f"{problem}: its {name} is {found!r}, not {value!r}")
-    if error := metadata.type_error(obj.get("metadata")):
+    if error := metadata_rules.type_error(obj.get("metadata")):
         raise api_errors.bad_request(f"{problem}: {error}")
     return obj
 
