@@ -11,7 +11,6 @@ from typing import Any
 
 from eviction import Requeue
 from informer.cache.handlers import Registration
-from informer.cache.reflector_state import is_decimal
 from informer.cache.store import Cache
 from informer.controller.failures import most_serious
 from informer.controller.writes.run_writer import RunWriter
@@ -19,6 +18,7 @@ from informer.controller.writes.writer import Write
 from informer.core.errors import InformerError
 from informer.core.objects import KubeObject
 from informer.core.tasks import create_task
+from informer.core.versions import is_decimal
 from informer.informers import waiting
 from informer.informers.shared_informer import SharedInformer
 

@@ -8,10 +8,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
-from informer.cache.reflector_state import is_decimal
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
 from informer.core.tasks import create_task
+from informer.core.versions import is_decimal
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import Scope
 
