@@ -23,7 +23,7 @@ from prometheus_client import CollectorRegistry
 from eviction import DrainError, EvictionThrottle
 from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError, checks
 from informer.controller import Manager
-from informer.testing import FakeApiServer, faults, match
+from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.controller.managing import Calls, managing
 from tests.docs.pages import DOCS, PAGES, README, ROOT, blocks, defined, program
@@ -226,6 +226,47 @@ async def _(names: dict[str, Any]) -> None:
         deployed.put_nowait("shop/a")
         await asyncio.sleep(1)
     assert runs == ["shop/a"] * 2
+
+
+@scenario("howto/periodic: expire")
+async def _(names: dict[str, Any]) -> None:
+    names["datetime"] = SimpleNamespace(fromisoformat=names["datetime"].fromisoformat, now=lambda _zone: now())
+    async with FakeApiServer([WEBSITES]) as server, managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(WEBSITES), names["expire"])
+        server.create(WEBSITES, {"metadata": {"name": "a"}, "spec": {"lifetime": 100}})
+        await asyncio.sleep(50)
+        server.patch(WEBSITES, "a", {"spec": {"lifetime": 200}})
+        await asyncio.sleep(145)
+        assert server.objects(WEBSITES)
+        await asyncio.sleep(10)
+        assert not server.objects(WEBSITES)
+
+
+@scenario("howto/periodic: follow_each")
+async def _(names: dict[str, Any]) -> None:
+    running: list[str] = []
+
+    async def follow(key: str) -> None:
+        running.append(key)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            running.remove(key)
+
+    async with FakeApiServer([WEBSITES]) as server, managing(server.api_client()) as manager:
+        server.create(WEBSITES, {"metadata": {"name": "a"}, "spec": {"refresh": "1m"}})
+        informer = manager.factory.informer(WEBSITES, checks=[checks.duration("spec.refresh")])
+        names["follow_each"](manager, informer, follow)
+        await asyncio.sleep(1)
+        server.create(WEBSITES, {"metadata": {"name": "b"}})
+        for refresh, expected in (("2m", "ab"), ("1", "b"), ("1m", "ab")):
+            server.patch(WEBSITES, "a", {"spec": {"refresh": refresh}})
+            await asyncio.sleep(1)
+            assert sorted(running) == [f"default/{name}" for name in expected]
+        server.delete(WEBSITES, "a")
+        await asyncio.sleep(1)
+        assert running == ["default/b"]
+    assert running == []
 
 
 @scenario("howto/deploy: main")
