@@ -28,6 +28,7 @@ from informer.core.problems import excerpt, path_text
 from informer.core.resource import Resource, built_in_kind
 from informer.degraded.scan import ScanReport
 from informer.diagnosis.clues import Clues
+from informer.diagnosis.conventions import is_any_field
 from informer.diagnosis.evidence import About
 from informer.diagnosis.findings import Finding, Verdict
 from informer.diagnosis.log import MAX_ERRORS, Log
@@ -219,6 +220,11 @@ def _how_to_decide(finding: Finding, resource: Resource, options: argparse.Names
     if finding.verdict is Verdict.KIND_IN_DOUBT:
         return f"If the program that logs the error reads this kind, say so: {_scan(resource, options)} --error ..."
     field = excerpt(path_text(finding.steps), 400)
+    if is_any_field(finding.steps):  # a check of all these fields would refuse the good ones too
+        return (
+            f"The error names only {finding.steps[0]}, so the bad field may not be listed. "
+            "Compare the objects with the program's types or manual, and use kubectl edit."
+        )
     if finding.option is None:
         return f"Look up what the program's types or manual allow in {field}; if not this, use kubectl edit."
     rule = {"absent": "do not have", "required": "require"}.get(finding.option.kind)

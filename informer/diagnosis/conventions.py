@@ -67,6 +67,11 @@ def is_shared(trail: Names) -> bool:
     return bool(_SHARED_PARTS.search(str(trail[1])))
 
 
+def is_any_field(steps: Names) -> bool:
+    """True for a path that begins with `spec[*]` or `status[*]`. These are structs, whose fields have different types."""
+    return tuple(steps[:2]) in {("spec", None), ("status", None)}
+
+
 def shows_the_type(fault: str, path: Names, value: bytes) -> bool:
     """False for a right value that is right by chance: `0` is a duration, and Java's heap of `512m` a quantity."""
     units = rb"[KMGTPE]i|m" if _last_two(path)[0].lower().endswith("cpu") else rb"[KMGTPE]i"

@@ -94,7 +94,8 @@ class Evidence:
         """True when the path has a name that the trail lacks, and that is no key of a map."""
         if place.trail is not Trail.LOOSE or place.stance is Stance.REFUSES or self.suspects.clues.guess:
             return False
-        keys = [n for n, step in enumerate(place.steps[:-1]) if step is None]
+        way = place.steps if conventions.is_any_field(place.steps) else place.steps[:-1]
+        keys = [n for n, step in enumerate(way) if step is None]
         return not all(self._is_collection(place.steps[:n], examples) for n in keys)
 
     def _is_collection(self, steps: Steps, examples: Sequence[bytes]) -> bool:

@@ -272,6 +272,18 @@ async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[
     assert printed.endswith(": none shown to be bad, 1 possible\n")
 
 
+async def test_a_trail_that_ends_at_spec(server: FakeApiServer, cli: Cli) -> None:
+    """When spec has a decoder of its own, it should accuse no field of it, and offer no check that all of them must pass."""
+    for number in range(3):
+        create(server, f"good-{number}", {"profile": "demo"})
+    create(server, "tagged", {"profile": "demo", "tag": 1.6})
+    line = go("number", "spec", "string").replace("Inner", "NodePool")
+    found = await cli("scan", "--error", line, "-o", "json")
+    assert (found.code, found.json["bad"], fields(found.json["possible"])) == (0, [], ["tagged spec.tag"])
+    printed = (await cli("scan", "--error", line)).out
+    assert ("--check" in printed, "The error names only spec" in printed) == (False, True)
+
+
 async def test_two_projects_with_one_kind(server: FakeApiServer, cli: Cli) -> None:
     """When two groups have the kind of the line, it should not accuse a value that the other's schema asks for."""
     other = Resource("other.test", "v1beta1", "nodepools", kind="NodePool")
