@@ -90,7 +90,8 @@ class Drainer:
         last: Pods with these labels go only when the others are gone.
         critical_last: Pods of the two system priority classes wait while another pod is leaving, or waits for a budget that can
             open by itself; for half of the time until the deadline at most.
-        keep_one_ready: An app's last ready pod waits while its replicas on other nodes terminate or their replacement starts.
+        keep_one_ready: An app's last ready pod waits while its replicas on other nodes terminate or their replacement starts,
+            but only while its grace period still fits before the deadline.
         ignore_daemonsets: With False, a pod of a DaemonSet fails the drain, as in kubectl. It is never evicted.
         wait_for_volumes: Once the pods are gone, wait until only the volumes of pods that stay are attached.
         volume_timeout: Seconds for that; None or 0 for no limit. Then the node is done, and the report names the volumes.

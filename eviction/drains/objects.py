@@ -91,6 +91,7 @@ class _Volume(_Fields, frozen=True):
 class _PodSpec(_Fields, frozen=True):
     node_name: str = ""
     priority_class_name: str = ""
+    termination_grace_period_seconds: int | None = None
     tolerations: tuple[_Toleration, ...] | None = None
     volumes: tuple[_Volume, ...] | None = None
 

@@ -25,6 +25,8 @@ _RETURNS: Final = (
     "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template"
 )
 _GOES_LAST: Final = "goes last, when the other pods are gone"
+_REMOVAL_SECONDS: Final = 5.0
+"""After its grace period, a pod still has to be killed, removed, and seen to be gone."""
 _STALLED_SECONDS: Final = 600.0
 """Without a deadline, critical pods go when no other has for so long: the others may be waiting for just that."""
 
@@ -256,6 +258,12 @@ class NodeState:
             return (self.began + self.ends_at) / 2
         graces = (pod.grace_ends for pod in self.leaving(now) if pod.grace_ends < math.inf)
         return max([max(self.began, self._evicted_at) + _STALLED_SECONDS, *graces])
+
+    def last_call(self, pod: PodState) -> float:
+        """Return when a pod has to be evicted, so that it and those that go after it can end before the deadline."""
+        after = (one for one in self.pending() if pod.order is Order.ORDINARY and one.order is not Order.ORDINARY)
+        their_grace = max((self.rules.grace(one.pod) for one in after), default=0)
+        return self.ends_at - self.rules.grace(pod.pod) - their_grace - _REMOVAL_SECONDS
 
     def progress(self, now: float) -> NodeProgress:
         """Report the pods. It is never `done`: that takes a fresh list, which is the caller's to know."""

@@ -93,12 +93,8 @@ class Replicas:
         left = self._left_elsewhere(pod)
         gone_by, halftime = max(_gone_by(one, now) for one in left), (began + ends_at) / 2
         created_by = max(gone_by, self._busy_until) + CREATED_SECONDS
-        if found is None or any(not one.status.unschedulable for one in others):
-            return max(gone_by, min(created_by + _START_SECONDS, halftime))
-        # No replacement is on its way. Waiting for one is not worth the time that the pod itself needs to end.
-        grace = max(one.pod.metadata.deletion_grace_period_seconds or 0 for one in left)
-        last_call = ends_at - grace - CREATED_SECONDS
-        return min(max(gone_by, min(created_by, halftime)), last_call if last_call > began else halftime)
+        on_its_way = found is None or any(not one.status.unschedulable for one in others)
+        return max(gone_by, min(created_by + (_START_SECONDS if on_its_way else 0), halftime))
 
     def _left_elsewhere(self, pod: PodState) -> list[PodState]:
         return [one for one in self._apps.get(pod.app, {}).values() if one.node != pod.node and _is_going(one)]

@@ -17,6 +17,7 @@ from informer.core.objects import KubeObject
 from informer.core.selectors import compile_label_selector, require_selector
 
 _DAEMON: Final = "of a DaemonSet: ignore_daemonsets=True leaves it there"
+_DEFAULT_GRACE_SECONDS: Final = 30
 
 
 @frozen(kw_only=True)
@@ -77,6 +78,11 @@ class Rules:
         if self.is_last(pod.metadata.labels or {}):
             return Order.LAST
         return Order.CRITICAL if self.critical_last and pod.critical else Order.ORDINARY
+
+    def grace(self, pod: Pod) -> int:
+        """Return the seconds that a pod may take to end once it is evicted."""
+        own = pod.spec.termination_grace_period_seconds
+        return self.grace_period or (_DEFAULT_GRACE_SECONDS if own is None else own)
 
     def shortens(self, pod: Pod) -> bool:
         """Return whether a terminating pod has a longer grace period than the drain allows."""

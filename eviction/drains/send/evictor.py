@@ -137,6 +137,7 @@ class Evictor:
         if not replicas.is_last(pod):
             return
         until = replicas.spare_until(pod, found, now, began=state.began, ends_at=state.ends_at)
+        until = min(until, state.last_call(pod))
         if now + EARLY < until:
             pod.move(Event.LAST_READY, now)
             pod.retry_at = min(until, now + max(1, replicas.spared / _LOOKS_PER_SECOND))

@@ -182,8 +182,8 @@ async def test_one_replica_stays_ready(
         (None, {}, 12),
         (("", None), {}, 12),
         (("spare", None), {}, 72),
-        (("spare", None), {"timeout": 50}, 25),
-        (None, {"timeout": GRACE + 9}, 7),
+        (("spare", None), {"timeout": 100}, 50),
+        (None, {"timeout": GRACE + 9}, 4),
         (None, {"keep_one_ready": False}, 0),
     ],
     ids=["none", "no place", "never ready", "half the timeout", "time for the grace period", "turned off"],
@@ -196,6 +196,30 @@ async def test_a_replacement_that_does_not_come(
         server.pod(name, stops_after=10, moves_to=moves_to)
     await drain(api, ["n0", "n1"], **options)
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
+
+
+@pytest.mark.parametrize("moves_to", [None, ("spare", 300)], ids=["no replacement", "a slow one"])
+@pytest.mark.parametrize(
+    ("grace", "stops_after", "options", "asked_at"),
+    [
+        (30, 15, {"timeout": 20}, 0),
+        (30, 30, {"timeout": 50}, 15),
+        (120, 110, {"timeout": 200}, 75),
+        (120, 10, {"timeout": 20, "grace_period": 10}, 5),
+        (30, 30, {"timeout": 80, "last": "app=storage"}, 15),
+    ],
+    ids=["less than the grace period", "a little more", "a long grace period", "that of the drain", "a pod after it"],
+)
+async def test_a_tight_timeout(
+    server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
+) -> None:
+    """When the timeout is enough for one round of terminations but not for two, the last replica should go in time."""
+    for name in server.nodes(2):
+        server.pod(name, stops_after=stops_after, moves_to=moves_to, grace=grace, terminationGracePeriodSeconds=grace)
+    if "last" in options:
+        server.pod("n1", "storage", stops_after=GRACE)
+    await drain(api, ["n0", "n1"], **options)
+    assert [at for at, _ in server.asked][:2] == [0, pytest.approx(asked_at)]
 
 
 async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
@@ -437,5 +461,5 @@ async def test_replicas_that_cannot_be_listed(server: Simulation, api: Any) -> N
     for name in server.nodes(2):
         server.pod(name)
     server.faults.add(lambda request: "labelSelector" in request.query, BROKEN, times=None)
-    await drain(api, ["n0", "n1"], timeout=20)
-    assert [at for at, _ in server.asked] == [0, pytest.approx(10)]
+    await drain(api, ["n0", "n1"], timeout=100)
+    assert [at for at, _ in server.asked] == [0, pytest.approx(50)]
