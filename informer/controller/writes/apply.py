@@ -129,7 +129,7 @@ class Apply:
             return False
         # Only the memory of the last apply knows how the server has rewritten values, such as the 0.5 that became `500m`.
         remembered = last.fingerprint if last else None
-        if remembered is not None and remembered == managed_fields.fingerprint(state, wanted.manager, wanted.body):
+        if remembered is not None and remembered == managed_fields.fingerprint(state, wanted.manager):
             return True
         body = ApplyRequest(self._run, wanted, state).body(owners)
         return managed_fields.holds_exactly(state, wanted.manager, self._resource.api_version, body)
@@ -256,7 +256,7 @@ class Apply:
             wanted.digest,
             after.uid,
             after.resource_version,
-            managed_fields.fingerprint(after, wanted.manager, wanted.body),
+            managed_fields.fingerprint(after, wanted.manager),
             None if cached else KubeObject.parse(encode({"metadata": after["metadata"]})),
             not_taken=0 if self._taking.has_another_round(after) else self._taking.digest(after),
         )

@@ -95,7 +95,7 @@ def owner_uids(obj: KubeObject, managers: Collection[str]) -> set[str]:
     return {decode_json(step[2:].encode()).get("uid") for step in steps if step.startswith("k:")}
 
 
-def fingerprint(obj: KubeObject, manager: str, body: Mapping[str, Any]) -> int | None:
+def fingerprint(obj: KubeObject, manager: str) -> int | None:
     """Return a hash of the fields that a manager holds and of their values; None without `managedFields`.
 
     The fields alone miss a new value that was applied under the same name, by the run for another object or by another shard.
@@ -104,14 +104,22 @@ def fingerprint(obj: KubeObject, manager: str, body: Mapping[str, Any]) -> int |
     if not entries(tree):
         return None
     fields = applied(tree).get(manager)
-    return hash(encode([fields, fields and _values(fields, tree, body)]))
+    everybody = [entry.get("fieldsV1") or {} for entry in entries(tree)]
+    return hash(encode([fields, fields and _values(fields, everybody, tree)]))
 
 
-def _values(fields: Mapping[str, Any], value: Any, body: Any) -> Any:
+def _values(fields: Mapping[str, Any], everybody: list[Any], value: Any) -> Any:
+    """Return a manager's values in one place. `everybody` has the fields that each manager holds there."""
+    if not fields and isinstance(value, dict):
+        # It is held as a whole, like a selector, or was applied empty. What others have put into it then is theirs.
+        return {name: part for name, part in value.items() if not any(f"f:{name}" in one for one in everybody)} or None
     if not fields:
-        return None if body in (None, {}) else value  # other managers may fill a map that was applied empty
+        return value
     steps = [step for step, _ in _held_items(fields, value)] if isinstance(value, list) else sorted(fields)
-    return [(step, _values(fields[step], child(value, step), child(body, step))) for step in steps]
+    return [
+        (step, _values(fields[step], [one[step] for one in everybody if step in one], child(value, step)))
+        for step in steps
+    ]
 
 
 def holds_exactly(obj: KubeObject, manager: str, api_version: str, body: Mapping[str, Any]) -> bool:

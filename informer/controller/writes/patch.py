@@ -235,7 +235,8 @@ def _is_only_replicas(patch: Mapping[str, Any]) -> bool:
 
 
 def _values(obj: KubeObject, patch: Mapping[str, Any]) -> int:
-    return hash(encode(touched(obj.to_dict(), patch)))
+    places = {**patch, "data": None} if "stringData" in patch else patch  # a Secret stores that in `data`
+    return hash(encode(touched(obj.to_dict(), places)))
 
 
 def _futile_on(before: KubeObject, after: KubeObject, patch: Mapping[str, Any]) -> int | None:

@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 from unittest.mock import AsyncMock
 
 import pytest
 from prometheus_client import CollectorRegistry
 
-from informer import ApiError, InformerFactory, InformerOptions, Resource, checks
+from informer import ApiError, InformerFactory, InformerOptions, KubeObject, Resource, checks
+from informer.controller.writes import managed_fields
 from informer.testing import FakeApiServer, faults, match
-from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owning, website, writes
+from tests.controller.operating import (
+    CONFIG_MAPS,
+    SECRETS,
+    WEBSITES,
+    config_map,
+    once,
+    operating,
+    owning,
+    website,
+    writes,
+)
 from tests.controller.writes.judge import Judge
 
 DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
@@ -209,3 +221,36 @@ async def test_an_informer_of_another_cluster(server, caplog):
                     )
             assert len(caplog.messages) == lines
         assert f"from {other.url}, but its writes go to {server.url}" in caplog.text
+
+
+async def test_a_patch_of_string_data(server):
+    """When a person changes a key of a Secret again and again, a patch of its stringData should put it back each time."""
+    server.add_resource(SECRETS)
+    server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})
+    server.create(WEBSITES, website())
+
+    async def reconcile(_, context):
+        await context.patch_object(SECRETS, "s", {"stringData": {"a": "b"}})
+
+    async with operating(server, reconcile, owning(SECRETS)):
+        for number in range(4):
+            server.patch(SECRETS, "s", {"data": {"a": "eA=="}}, namespace="shop")
+            await asyncio.sleep(1)
+            server.patch(WEBSITES, "a", {"metadata": {"labels": {"n": str(number)}}}, namespace="shop")
+            await asyncio.sleep(5)
+            assert server.objects(SECRETS)[0]["data"] == {"a": "Yg=="}
+
+
+@pytest.mark.parametrize(("theirs", "same"), [({}, False), ({"f:podSelector": {"f:matchLabels": {}}}, True)])
+def test_a_map_that_was_applied_empty(theirs, same):
+    """When a map that is held as a whole is filled, it should count as changed, unless another manager holds what is in it."""
+
+    def fingerprint(selector, others):
+        entries = [
+            {"manager": "ours", "operation": "Apply", "fieldsV1": {"f:spec": {"f:podSelector": {}}}},
+            {"manager": "theirs", "operation": "Update", "fieldsV1": {"f:spec": others}},
+        ]
+        policy = {"metadata": {"name": "p", "managedFields": entries}, "spec": {"podSelector": selector}}
+        return managed_fields.fingerprint(KubeObject.parse(json.dumps(policy).encode()), "ours")
+
+    assert (fingerprint({}, {}) == fingerprint({"matchLabels": {"a": "b"}}, theirs)) is same
