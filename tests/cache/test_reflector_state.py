@@ -14,10 +14,9 @@ from informer.cache.reflector_state import (
     ReflectorState,
     StreamingLists,
     WatchRecord,
-    is_decimal,
-    is_older,
 )
 from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
+from informer.core.versions import is_decimal, is_older
 from informer.listerwatcher.protocol import ListOptions
 
 EXPIRED = ApiError("too old", status=410, reason="Expired")
