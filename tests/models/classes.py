@@ -102,7 +102,7 @@ def leaves(library: str) -> list[Kind]:
     if library == "msgspec":
         return [*shared, leaf(Annotated[int, msgspec.Meta(ge=1)], 1, 2)]
     pydantic = pytest.importorskip("pydantic")
-    words = pydantic.BeforeValidator(lambda text: text.split(",")), pydantic.PlainSerializer(",".join)
+    words = pydantic.BeforeValidator(lambda text: str(text).split(",")), pydantic.PlainSerializer(",".join)
     seconds = pydantic.PlainSerializer(lambda value: int(value.total_seconds()), when_used="json")
     return [
         *shared,
