@@ -9,6 +9,7 @@ import typing
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
 
 import msgspec
@@ -63,11 +64,13 @@ class _Place:
         name: For messages.
         variables: What the type variables and `Self` stand for.
         in_struct: msgspec's rules hold.
+        module: The name of the module that has the hint.
     """
 
     name: str
     variables: Mapping[object, Any] = Factory(dict)
     in_struct: bool = False
+    module: str = ""
 
     def unusable(self, why: str) -> TypeError:
         return TypeError(f"{self.name} cannot be read from JSON: {why}")
@@ -103,6 +106,9 @@ class Shapes:
         origin, arguments = get_origin(hint) or hint, get_args(hint)
         if _is_alias(origin):
             return self._alias(origin, tuple(_bound(one, place) for one in arguments), place, limits)
+        if isinstance(hint, typing.ForwardRef):  # what `typing` leaves of a plain alias inside itself
+            name = hint.__forward_arg__
+            return self._named((place.module, name), name, partial(classes.resolve, name), place, limits)
         if origin is Annotated:
             return self._of(
                 arguments[0], place, (*limits, *(one for one in arguments if isinstance(one, msgspec.Meta)))
@@ -130,23 +136,41 @@ class Shapes:
         return Nullable(plain.expected, plain) if plain.hint is Any or None in arguments else plain
 
     def _alias(self, alias: Any, arguments: tuple[Any, ...], place: _Place, limits: tuple[msgspec.Meta, ...]) -> Shape:
-        if (known := self._aliases.get((alias, arguments))) is not None:
+        own = {one.__name__: one for one in (alias, *alias.__type_params__)}
+        variables = dict(zip(alias.__type_params__, arguments, strict=False))
+        inside = evolve(place, variables=variables, module=alias.__module__)
+        return self._named(
+            (alias, arguments),
+            alias.__name__,
+            lambda scope: classes.resolve(alias.__value__, scope | own),
+            inside,
+            limits,
+        )
+
+    def _named(
+        self,
+        key: object,
+        name: str,
+        resolve: Callable[[dict[str, Any]], Any],
+        place: _Place,
+        limits: tuple[msgspec.Meta, ...],
+    ) -> Shape:
+        """Return the shape of a type that may contain itself. `resolve` gets the names of its module."""
+        if (known := self._aliases.get(key)) is not None:
             return known
         if len(self._aliases) > _DEEPEST_ALIAS:
-            raise place.unusable(f"{alias.__name__} has other type arguments at each level")
-        scope = {**self._names, **getattr(sys.modules.get(alias.__module__), "__dict__", {}), alias.__name__: alias}
+            raise place.unusable(f"{name} has other type arguments at each level")
         try:
-            value = classes.resolve(alias.__value__, scope | {one.__name__: one for one in alias.__type_params__})
+            value = resolve({**self._names, **getattr(sys.modules.get(place.module), "__dict__", {})})
         except Exception as error:  # noqa: BLE001 - a hint is any expression
-            raise place.unusable(f"{alias.__name__} cannot be resolved: {error}") from None
-        deferred = self._aliases[alias, arguments] = Deferred(Expected((), ""))
-        variables = dict(zip(alias.__type_params__, arguments, strict=False))
+            raise place.unusable(f"{name} cannot be resolved: {error}") from None
+        deferred = self._aliases[key] = Deferred(Expected((), ""))
         try:
-            shape = self._of(value, evolve(place, variables=variables), limits)
+            shape = self._of(value, place, limits)
         finally:
-            del self._aliases[alias, arguments]
+            del self._aliases[key]
         if deferred in (shape, *getattr(getattr(shape, "inner", shape), "branches", ())):
-            raise place.unusable(f"{alias.__name__} stands for itself")
+            raise place.unusable(f"{name} stands for itself")
         deferred.target, deferred.expected = shape, shape.expected
         return shape
 
@@ -208,9 +232,8 @@ class Shapes:
         variables, itself = _variables(cls, arguments), {typing.Self: cls[arguments] if arguments else cls}
         # Literals first: a union further down may contain this class, and looks for its tag.
         for one in sorted(described.attributes, key=lambda one: get_origin(one.hint) is not Literal):
-            place = _Place(
-                f"{cls.__name__}.{one.name}", variables.get(one.owner, {}) | itself, issubclass(cls, msgspec.Struct)
-            )
+            bound = variables.get(one.owner, {}) | itself
+            place = _Place(f"{cls.__name__}.{one.name}", bound, issubclass(cls, msgspec.Struct), one.owner.__module__)
             if any(member.key == one.key for member in shape.members):
                 raise place.unusable(f"another attribute has the key {one.key!r}, too")
             shape.members.append(Member(one, self._attribute(one, place), one.key))

@@ -24,6 +24,8 @@ from tests.models.reading import REQUIRED, THINGS, each_library, make, named, pr
 
 S = TypeVar("S")
 Name = NewType("Name", str)
+Json: typing.TypeAlias = Mapping[str, "Json"] | list["Json"] | str | int | None
+Circle = typing.Union[int, "Circle"]
 POD = (Path(__file__).parents[1] / "bench/pod.json").read_bytes()
 own_naming = pytest.mark.parametrize("library", ["msgspec", "pydantic"])
 our_naming = pytest.mark.parametrize("library", ["attrs", "dataclass"])
@@ -667,6 +669,21 @@ def test_unions_inside_each_other() -> None:
     for _ in range(40):
         value, expected = {"inner": value, "either": True}, Either(expected, either=True)
     assert read(Either, value) == expected
+
+
+@pytest.mark.parametrize("base", [object, msgspec.Struct])
+def test_a_plain_alias_inside_itself(base: type) -> None:
+    """When an alias without `type` names itself in quotes, it should be read and checked at any depth."""
+
+    def model(hint: Any) -> type:
+        cls = type(base)("Thing", (base,), {"__annotations__": {"it": hint}, "__module__": __name__})
+        return dataclasses.dataclass(cls) if base is object else cls
+
+    value = {"a": [{"b": {"c": [1, None, "x"]}}]}
+    assert read(model(Json), {"it": value}).it == value
+    assert named(model(Json), {"it": [[[0.5]]]}) == [("it[0][0][0]", "0.5")]
+    with pytest.raises(TypeError, match="Circle stands for itself"):
+        Reader(model(Circle), THINGS)
 
 
 def test_self_and_aliases() -> None:
