@@ -139,9 +139,9 @@ def _link_names(app: Any, doctree: nodes.document) -> None:
             link = addnodes.pending_xref("", refdomain="py", reftype="obj", reftarget=target, refdoc=page, in_text=True)
             code.replace_self(link)
             link += code
-    for link in list(doctree.findall(addnodes.pending_xref)):
+    for link in doctree.findall(addnodes.pending_xref):
         if link["reftarget"] in vars(builtins):  # else `object` would lead to `Context.object`
-            link.replace_self(link.children)
+            link["reftarget"] = f"builtins.{link['reftarget']}"
 
 
 def _read_google_style(app: Any, what: str, name: str, obj: Any, options: Any, lines: list[str]) -> None:

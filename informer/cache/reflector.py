@@ -27,13 +27,13 @@ from informer.cache.reflector_state import (
     ReflectorState,
     StreamingLists,
     WatchRecord,
-    is_older,
 )
 from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError, InformerError
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
 from informer.core.timers import EARLY
+from informer.core.versions import is_older
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.listerwatcher import activity, timeouts
