@@ -128,8 +128,7 @@ class Apply:
         if managed_fields.is_partial(state):
             return False
         # Only the memory of the last apply knows how the server has rewritten values, such as the 0.5 that became `500m`.
-        remembered = last.fingerprint if last else None
-        if remembered is not None and remembered == managed_fields.fingerprint(state, wanted.manager):
+        if last and managed_fields.is_unchanged(state, wanted.manager, last.fingerprint):
             return True
         body = ApplyRequest(self._run, wanted, state).body(owners)
         return managed_fields.holds_exactly(state, wanted.manager, self._resource.api_version, body)

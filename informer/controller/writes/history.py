@@ -14,6 +14,7 @@ from informer.cache.backoff import RETRY_AFTER_CAP
 from informer.controller.failures import is_race
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.loops import Loop
+from informer.controller.writes.managed_fields import Fingerprint
 from informer.controller.writes.quarrel import Quarrel, revision
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
@@ -41,7 +42,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
         digest: A hash of what the author asked for.
         uid: The uid of the object.
         version: Its version after an apply.
-        fingerprint: A hash of the applied fields and their values.
+        fingerprint: Hashes of the applied fields and their values.
         uncached: The object's metadata, if no informer follows it. That saves the next apply two of three requests.
         not_taken: A hash of the fields of `take_fields_of` that an apply has had to leave with their managers.
         futile_on: A hash of the values that a patch has left as they were, although the object got a new version.
@@ -51,7 +52,7 @@ class Record(msgspec.Struct, gc=False, frozen=True):
     digest: int
     uid: str
     version: str = ""
-    fingerprint: int | None = None
+    fingerprint: Fingerprint | None = None
     uncached: KubeObject | None = None
     not_taken: int = 0
     futile_on: int | None = None

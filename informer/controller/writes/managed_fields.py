@@ -19,6 +19,7 @@ Path: TypeAlias = tuple[str | int, ...]
 FieldPath: TypeAlias = tuple[str, ...]
 """The steps of `fieldsV1` that lead to a field."""
 Entry: TypeAlias = dict[str, Any]
+Fingerprint: TypeAlias = tuple[int, ...]
 
 _NAME_BYTES = 128
 
@@ -95,8 +96,8 @@ def owner_uids(obj: KubeObject, managers: Collection[str]) -> set[str]:
     return {decode_json(step[2:].encode()).get("uid") for step in steps if step.startswith("k:")}
 
 
-def fingerprint(obj: KubeObject, manager: str) -> int | None:
-    """Return a hash of the fields that a manager holds and of their values; None without `managedFields`.
+def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:
+    """Return hashes of the fields that a manager holds and of their values; None without `managedFields`.
 
     The fields alone miss a new value that was applied under the same name, by the run for another object or by another shard.
     """
@@ -105,21 +106,30 @@ def fingerprint(obj: KubeObject, manager: str) -> int | None:
         return None
     fields = applied(tree).get(manager)
     everybody = [entry.get("fieldsV1") or {} for entry in entries(tree)]
-    return hash(encode([fields, fields and _values(fields, everybody, tree)]))
+    values, maps = [], []
+    for path, value, is_filled in _leaves(fields, everybody, tree, "") if fields else ():
+        is_map = value is None or isinstance(value, dict)
+        values.append((path, None if is_map else value))
+        # A map is held as a whole, like a selector, or was applied empty. Only members of another manager tell the two apart.
+        if is_map and not is_filled:
+            maps.append(hash(encode([path, value or None])))
+    return (hash(encode([fields, values])), *maps)
 
 
-def _values(fields: Mapping[str, Any], everybody: list[Any], value: Any) -> Any:
-    """Return a manager's values in one place. `everybody` has the fields that each manager holds there."""
-    if not fields and isinstance(value, dict):
-        # It is held as a whole, like a selector, or was applied empty. What others have put into it then is theirs.
-        return {name: part for name, part in value.items() if not any(f"f:{name}" in one for one in everybody)} or None
+def is_unchanged(obj: KubeObject, manager: str, since: Fingerprint | None) -> bool:
+    """True when a manager holds the same fields with the same values. Others may have filled a map that it applied empty."""
+    now = fingerprint(obj, manager) if since else None
+    return since is not None and now is not None and set(now) <= set(since)
+
+
+def _leaves(fields: Mapping[str, Any], everybody: list[Any], value: Any, path: str) -> Iterator[tuple[str, Any, bool]]:
+    """Yield each field of a manager that has none below it: its path, its value, and whether another manager has one there."""
     if not fields:
-        return value
-    steps = [step for step, _ in _held_items(fields, value)] if isinstance(value, list) else sorted(fields)
-    return [
-        (step, _values(fields[step], [one[step] for one in everybody if step in one], child(value, step)))
-        for step in steps
-    ]
+        yield path, value, any(everybody)
+        return
+    for step in [step for step, _ in _held_items(fields, value)] if isinstance(value, list) else sorted(fields):
+        below = [one[step] for one in everybody if step in one]
+        yield from _leaves(fields[step], below, child(value, step), f"{path}/{step}")
 
 
 def holds_exactly(obj: KubeObject, manager: str, api_version: str, body: Mapping[str, Any]) -> bool:

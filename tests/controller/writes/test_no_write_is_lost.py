@@ -245,12 +245,15 @@ async def test_a_patch_of_string_data(server):
 def test_a_map_that_was_applied_empty(theirs, same):
     """When a map that is held as a whole is filled, it should count as changed, unless another manager holds what is in it."""
 
-    def fingerprint(selector, others):
+    def policy_with(selector, others):
         entries = [
             {"manager": "ours", "operation": "Apply", "fieldsV1": {"f:spec": {"f:podSelector": {}}}},
             {"manager": "theirs", "operation": "Update", "fieldsV1": {"f:spec": others}},
         ]
         policy = {"metadata": {"name": "p", "managedFields": entries}, "spec": {"podSelector": selector}}
-        return managed_fields.fingerprint(KubeObject.parse(json.dumps(policy).encode()), "ours")
+        return KubeObject.parse(json.dumps(policy).encode())
 
-    assert (fingerprint({}, {}) == fingerprint({"matchLabels": {"a": "b"}}, theirs)) is same
+    for stored in ({}, {"default": 1, "matchLabels": {}}):
+        before = managed_fields.fingerprint(policy_with(stored, {}), "ours")
+        after = policy_with(stored | {"matchLabels": {"a": "b"}}, theirs)
+        assert managed_fields.is_unchanged(after, "ours", before) is same
