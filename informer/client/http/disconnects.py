@@ -47,6 +47,9 @@ def reported(response: Any) -> Iterator[None]:
     finally:
         if closed is not None:
             closed.remove_done_callback(check)
+            if not (closed.done() or response.content.is_eof()):
+                # It is closed next. TLS fails if more data comes then, and the loop may end before `_retrieve` is called.
+                closed.set_result(None)
         if timer is not None:
             timer.cancel()
 

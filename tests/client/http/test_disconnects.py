@@ -15,6 +15,7 @@ import pytest
 from aiohttp.client_proto import ResponseHandler
 
 from informer import ApiError, ApiListerWatcher, InformerFactory, ListOptions, WatchOptions
+from informer.client.http import transport
 from informer.client.http.single_request import request
 from informer.testing import FakeApiServer
 from tests.clients import CLIENTS, open_client
@@ -106,3 +107,14 @@ async def test_an_idle_connection_is_reset(caplog: pytest.LogCaptureFixture) -> 
     del reading, api
     gc.collect()
     assert not caplog.records
+
+
+@pytest.mark.skipif(not hasattr(ResponseHandler, "closed"), reason="aiohttp before 3.12 keeps no such error")
+async def test_a_watch_that_fails_as_the_loop_ends() -> None:
+    """When the connection of a watch that was left ends with an error, it should leave asyncio nothing to log at the exit."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        watching = transport.get(api, WIDGETS.path(), {"watch": "true"}, what="watch", first_byte=30, headers={})
+        async with watching as response:
+            protocol = response.connection.protocol
+        protocol.connection_lost(OSError("application data after close notify"))
+        assert protocol.closed.exception() is None
