@@ -116,9 +116,9 @@ EXPECTED: dict[str, dict[str, str]] = {
         "delay after a failed run": f"{Backoff().initial:g} s doubling to {Backoff().maximum:g} s, each plus up to "
         f"{100 * Backoff().jitter:g} % at random",
         "runs for one key": f"{history.RUNS_PER_SECOND} a second",
-        "rest of a key whose writes are undone": f"as after a failed run, at most {history.QUARREL_SECONDS:g} s",
+        "pause between the runs for an object, while another program keeps undoing their writes": f"as after a failed run, at most {history.QUARREL_SECONDS:g} s",
         "one write, with its waits for a Retry-After": f"{timeouts.ONE_OBJECT:g} s",
-        "a longer Retry-After holds back the key": f"at most {history.RETRY_AFTER_CAP:g} s",
+        "pause before the next run, if the server's Retry-After is longer than that": f"at most {history.RETRY_AFTER_CAP:g} s",
         "runs may go on after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
         "a standby takes over after a crash": f"{default(LeaderElector, 'lease_duration')} s",
         "a leader that cannot renew its lease stops": f"after {default(LeaderElector, 'renew_deadline'):g} s",
