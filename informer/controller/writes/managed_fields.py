@@ -105,9 +105,9 @@ def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:
     if not entries(tree):
         return None
     fields = applied(tree).get(manager)
-    everybody = [entry.get("fieldsV1") or {} for entry in entries(tree)]
+    all_fields = [entry.get("fieldsV1") or {} for entry in entries(tree)]
     values, maps = [], []
-    for path, value, is_filled in _leaves(fields, everybody, tree, "") if fields else ():
+    for path, value, is_filled in _leaves(fields, all_fields, tree, "") if fields else ():
         is_map = value is None or isinstance(value, dict)
         values.append((path, None if is_map else value))
         # A map is held as a whole, like a selector, or was applied empty. Only members of another manager tell the two apart.
@@ -118,17 +118,21 @@ def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:
 
 def is_unchanged(obj: KubeObject, manager: str, since: Fingerprint | None) -> bool:
     """True when a manager holds the same fields with the same values. Others may have filled a map that it applied empty."""
-    now = fingerprint(obj, manager) if since else None
-    return since is not None and now is not None and set(now) <= set(since)
+    if since is None or (now := fingerprint(obj, manager)) is None:
+        return False
+    return set(now) <= set(since)  # the hash of a map drops out once another manager holds a member of it
 
 
-def _leaves(fields: Mapping[str, Any], everybody: list[Any], value: Any, path: str) -> Iterator[tuple[str, Any, bool]]:
-    """Yield each field of a manager that has none below it: its path, its value, and whether another manager has one there."""
+def _leaves(fields: Mapping[str, Any], all_fields: list[Any], value: Any, path: str) -> Iterator[tuple[str, Any, bool]]:
+    """Yield each field of a manager that has none below it: its path, its value, and whether another manager has one there.
+
+    `fields` is the manager's part of `fieldsV1` at this path, and `all_fields` has that part of every manager.
+    """
     if not fields:
-        yield path, value, any(everybody)
+        yield path, value, any(all_fields)
         return
     for step in [step for step, _ in _held_items(fields, value)] if isinstance(value, list) else sorted(fields):
-        below = [one[step] for one in everybody if step in one]
+        below = [one[step] for one in all_fields if step in one]
         yield from _leaves(fields[step], below, child(value, step), f"{path}/{step}")
 
 
