@@ -526,7 +526,12 @@ def programs() -> list[str]:
 
 
 def elsewhere(name: str) -> bool:
-    return name in ELSEWHERE or f"{name.partition(':')[0]}: *" in ELSEWHERE
+    """Return whether another module runs a program: one in ELSEWHERE, or the page's own `test_<page>_page.py`."""
+    where, _, function = name.partition(": ")
+    own_tests = Path(__file__).with_name(f"test_{Path(where).name.replace('-', '_')}_page.py")
+    if own_tests.exists() and f'"{function}"' in own_tests.read_text():
+        return True
+    return name in ELSEWHERE or f"{where}: *" in ELSEWHERE
 
 
 def test_every_block_has_a_scenario() -> None:
