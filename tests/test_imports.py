@@ -19,7 +19,7 @@ HEAVY = ["kubernetes_asyncio", "aiohttp", "prometheus_client", "yaml", "pytest"]
 LAYERS = [
     ["_moved", "codec"],
     ["core"],
-    ["errors", "listerwatcher", "checks", "health"],
+    ["errors", "resources", "listerwatcher", "checks", "health"],
     ["models"],
     ["client", "cache", "degraded"],
     ["informers", "diagnosis"],

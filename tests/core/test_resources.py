@@ -1,0 +1,72 @@
+"""The constants of `informer.resources`. `tests/real/test_resources_real.py` compares them with a server's discovery."""
+
+from __future__ import annotations
+
+import importlib.util
+import re
+from pathlib import Path
+
+import pytest
+
+from informer import InformerFactory, Resource, resources
+from informer.core.resource import built_in_kind
+from informer.testing import FakeApiServer
+from tests.docs.pages import page, tables
+
+CONSTANTS = {name: value for name, value in vars(resources).items() if isinstance(value, Resource)}
+
+
+def test_names() -> None:
+    """When a constant is defined, it should be exported, and be named after its plural."""
+    assert sorted(resources.__all__) == sorted(CONSTANTS)
+    odd = [name for name, resource in CONSTANTS.items() if name.replace("_", "").lower() != resource.plural]
+    assert odd == ["EVENTS_K8S_IO"]
+
+
+def test_equal_to_what_users_write() -> None:
+    """When a user constructs or parses the same resource, it should equal the constant and have the same hash."""
+    for constant in CONSTANTS.values():
+        parts = (constant.group, constant.version, constant.plural)
+        written = {
+            Resource(*parts, namespaced=constant.namespaced),
+            Resource(*parts, namespaced=constant.namespaced, kind=constant.kind),
+            Resource.parse(str(constant)),
+        }
+        assert written == {constant}
+        assert constant.kind == built_in_kind(constant)
+
+
+def test_only_secrets_are_sensitive() -> None:
+    """When a constant is used, it should hide values exactly if it is the one for Secrets."""
+    assert [name for name, resource in CONSTANTS.items() if resource.sensitive] == ["SECRETS"]
+
+
+async def test_one_informer() -> None:
+    """When a factory is asked for a constant and for the same resource written out, it should return one informer."""
+    async with FakeApiServer() as server, server.api_client() as api, InformerFactory(api) as factory:
+        assert factory.informer(resources.PODS) is factory.informer(Resource("", "v1", "pods"))
+
+
+def test_the_official_client_has_the_same_paths() -> None:
+    """When the generated client can list a stable kind, a constant should have that path, also for the newest kinds."""
+    package = importlib.util.find_spec("kubernetes_asyncio")
+    listed = set()
+    for file in Path(package.origin).parent.glob("client/api/*_v[12]_api.py"):
+        for method in file.read_text().split("    def ")[1:]:
+            path = re.search(r"""['"](/apis?/[^'"]+)['"]""", method)
+            if path and method.startswith(("list_", "_list_")):
+                listed.add(path[1].replace("{namespace}", "a"))
+    if not listed:
+        pytest.fail("the layout of the generated client has changed")
+    known = {resource.path() for resource in CONSTANTS.values()}
+    known |= {resource.path("a") for resource in CONSTANTS.values() if resource.namespaced}
+    assert {path for path in listed - known if not path.startswith("/apis/autoscaling/v1/")} == set()
+
+
+def test_page() -> None:
+    """When the reference lists the constants, each row should agree with its constant, and none should be missing."""
+    (rows,) = tables(page("reference/resources")).values()
+    assert [row[:4] for row in rows] == [
+        [f"`{name}`", f"`{resource.api_version}`", resource.kind, "namespace" if resource.namespaced else "cluster"]
+        for name, resource in CONSTANTS.items()
+    ]

@@ -1,0 +1,35 @@
+"""The constants of `informer.resources`, compared with a real API server's discovery."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer import resources
+from informer.client.discovery import CRDS, Discovery
+from tests.docs.pages import page, tables
+from tests.real.clusters import Cluster
+
+
+@pytest.mark.real_time
+@pytest.mark.one_client
+async def test_constants_match_discovery(cluster: Cluster, serves_core: bool) -> None:
+    """When a server has a stable built-in kind that can be listed, a constant should describe it, and the reverse."""
+    if not serves_core:
+        pytest.skip("this server has only custom resources")
+    preferred, others = await Discovery(await cluster.api_client()).everything()
+    custom = {crd["spec"]["group"] for crd in (await cluster.request("GET", CRDS))["items"]}
+    served = {
+        (kind.full_name, kind.kind, kind.namespaced)
+        for kind in (*preferred, *others)
+        if "list" in kind.verbs
+        and kind.version in {"v1", "v2"}
+        and ("." not in kind.group or kind.group.endswith(".k8s.io"))
+        and kind.group not in custom
+        and kind.full_name != "horizontalpodautoscalers.v1.autoscaling"  # The constant names v2.
+    }
+
+    minor = int((await cluster.request("GET", "/version"))["minor"].rstrip("+"))
+    (rows,) = tables(page("reference/resources")).values()
+    names = [name.strip("`") for name, *_, since in rows if int((since or "1.20").removeprefix("1.")) <= minor]
+    constants = [getattr(resources, name) for name in names]
+    assert served == {(str(resource), resource.kind, resource.namespaced) for resource in constants}
