@@ -1,9 +1,16 @@
-"""Drain Kubernetes nodes without asking the API server the same refused question again and again.
+"""Evict pods and drain Kubernetes nodes without flooding the API server with evictions that it keeps rejecting.
 
-`drain` does it in one call, and `Drainer` in the steps of an operator. Below them, `evict_node` runs one pass over a node.
-`EvictionThrottle`, `Requeue`, `PassResults`, `Deadline` and `classify_refusal` also work alone, and need no Kubernetes client.
+`drain` drains nodes in one call. `Drainer` does the same in non-blocking steps, for use in a reconcile function.
 
-`decide/` has the parts that decide, and `send/` those that send. `drains/` is divided in the same way.
+Controllers that send their own evictions can use the building blocks. `evict_node` tries once to evict each pod of a
+node. `EvictionThrottle`, `Requeue`, `PassResults`, `Deadline` and `classify_refusal` need neither a Kubernetes
+client nor an event loop.
+
+Two terms recur. A *pass* is one iteration of a controller's loop over its nodes, such as one reconcile. A *refusal*
+is the API server's rejection of an eviction, most often because of a PodDisruptionBudget (PDB).
+
+`decide/` contains the logic that does no I/O, and `send/` the code that sends requests. `drains/` is split in the
+same way.
 """
 
 from __future__ import annotations
@@ -30,7 +37,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import whole drains on first use: they need `informer`, and the rest of the package does not."""
+        """Import `eviction.drains` on first use, because it needs `informer` and the rest of this package does not."""
         if name not in __all__:
             raise AttributeError(f"module 'eviction' has no attribute {name!r}")
         return getattr(importlib.import_module("eviction.drains.drain"), name)
@@ -39,7 +46,7 @@ else:
         return sorted({*globals(), *__all__})
 
 
-# The module paths of earlier releases, for the imports and pickles that name them.
+# Keep the module paths of earlier releases importable, because users' imports and pickles refer to them.
 budgets = budget_index
 sys.modules.update(
     {

@@ -1,6 +1,7 @@
-"""Prometheus metrics of evictions, on the caller's registry.
+"""Prometheus metrics for evictions, registered in the caller's registry.
 
-No label names a node or a pod: a series per node outlives the node (openshift/machine-config-operator#3689).
+No label contains the name of a node or a pod, because a per-node series would remain after the node is deleted
+(openshift/machine-config-operator#3689).
 """
 
 from __future__ import annotations
@@ -17,24 +18,27 @@ from eviction.decide.throttle import EvictionThrottle
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
 
-# An attempt that succeeds more than this many seconds after a release did not succeed because of it.
+# How many seconds a release is remembered. An attempt that succeeds later than this is not attributed to the release.
 _FORGOTTEN: Final = 600.0
 
 
 class EvictionMetrics:
-    """Counts evictions. Pass it to `drain` or `Drainer`; or to `evict_node`, and to `BudgetIndex` for the resume latency.
+    """Prometheus metrics for evictions. Pass an instance as `metrics=` to `drain`, `Drainer` or `evict_node`.
 
-    `eviction_attempts_total{result}` counts requests by outcome or kind of refusal, `eviction_throttled_total{reason}` passes
-    over a node that had to wait. `eviction_blocked_keys` and `eviction_oldest_block_seconds` are read from the throttle at each
-    scrape. `eviction_request_seconds` and `eviction_resume_latency_seconds` are histograms; the latter measures from the
-    release of a key by a budget to the pass that leaves nothing blocked.
+    - `eviction_attempts_total{result}` counts eviction requests by `Outcome` or `RefusalKind`.
+    - `eviction_throttled_total{reason}` counts the passes in which the throttle made a node wait.
+    - `eviction_blocked_keys` and `eviction_oldest_block_seconds` are gauges, read from the throttle at each scrape.
+    - `eviction_request_seconds` is a histogram of request durations.
+    - `eviction_resume_latency_seconds` is a histogram of the time from a PodDisruptionBudget allowing a disruption
+      to the first pass in which the node is no longer blocked. With `evict_node`, pass the instance to `BudgetIndex`
+      too.
 
     Args:
-        registry: The prometheus registry.
-        throttle: The throttle whose keys the gauges describe. Its clock is used.
+        registry: The Prometheus registry in which to register the metrics.
+        throttle: The throttle whose keys the gauges describe. Its clock is used for the resume latency.
 
     Raises:
-        ValueError: The registry has such metrics already.
+        ValueError: The registry already contains metrics with these names.
     """
 
     def __init__(self, registry: CollectorRegistry, /, *, throttle: EvictionThrottle) -> None:
@@ -67,16 +71,16 @@ class EvictionMetrics:
         return self._throttle
 
     def attempted(self, result: str, seconds: float) -> None:
-        """Count one request by its `Outcome` or `RefusalKind`."""
+        """Record one eviction request: its `Outcome` or `RefusalKind`, and its duration in seconds."""
         self._attempts.labels(str(result)).inc()
         self._seconds.observe(seconds)
 
     def throttled(self, reason: str) -> None:
-        """Count one pass over a node that had to wait."""
+        """Record one pass in which the throttle made a node wait, with the `Denied.reason`."""
         self._throttled.labels(reason).inc()
 
     def released(self, key: Hashable) -> None:
-        """Note that a budget released the key."""
+        """Start measuring the key's resume latency, because a PodDisruptionBudget now allows its eviction."""
         now = self._throttle.now()
         with self._lock:
             self._released[key] = now
@@ -85,7 +89,9 @@ class EvictionMetrics:
                 self._released.popitem(last=False)
 
     def passed(self, key: Hashable, *, blocked: bool) -> None:
-        """Note that an attempt of the key ended."""
+        """Record the end of an attempt. If the key had been released and is no longer blocked, record its resume
+        latency.
+        """
         with self._lock:
             since = self._released.get(key) if blocked else self._released.pop(key, None)
         if since is not None and not blocked:
@@ -94,7 +100,10 @@ class EvictionMetrics:
 
 @frozen
 class PartOfKey:
-    """A key of the throttle with a wait of its own. `eviction_blocked_keys` counts all parts of a whole as one."""
+    """A throttle key for one part of a node's drain, such as a pod, that has its own retry delay.
+
+    `eviction_blocked_keys` counts all keys with the same `whole` as one.
+    """
 
     whole: Hashable
     part: Hashable
@@ -102,12 +111,12 @@ class PartOfKey:
 
 @frozen(eq=False)
 class _Gauges:
-    """Gauges that are computed at each scrape, so that they are right after a restart and without nodes that left."""
+    """Gauges that are computed from the throttle at each scrape, so that they never report nodes that it has dropped."""
 
     throttle: EvictionThrottle
 
     def collect(self) -> Iterator[Any]:
-        from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - as above
+        from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - keeps `import eviction` cheap
 
         blocked = [denied for denied in self.throttle.snapshot() if denied.refusal is not None]
         oldest = max((denied.blocked_for for denied in blocked), default=0.0)

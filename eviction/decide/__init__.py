@@ -1,1 +1,1 @@
-"""The parts that decide, for any controller. They send nothing, and import neither asyncio nor a client."""
+"""Eviction logic that any controller can use. These modules do no I/O, and import neither asyncio nor a client."""

@@ -1,4 +1,8 @@
-"""The wait of a refused key, by the kind of its refusal; and the pause for all keys while the server is overloaded."""
+"""Compute how long `EvictionThrottle` makes a key wait after a rejected eviction.
+
+`BackoffPolicy` chooses the wait of one key from the kind of rejection. `OverloadPause` makes all keys wait while the
+API server is overloaded.
+"""
 
 from __future__ import annotations
 
@@ -11,37 +15,50 @@ from eviction.decide.refusal import Refusal, RefusalKind
 from eviction.decide.status import MAX_RETRY_AFTER
 
 SETTLING_SECONDS: Final = 10.0
-"""Wait for a state that the cluster leaves by itself. Servers after 1.20 ask for this with "still being processed"."""
+"""How long to wait for a temporary state to clear, such as a PDB whose status is not yet up to date.
+
+API servers after 1.20 ask for the same delay when they respond that a PDB is "still being processed".
+"""
 
 MAX_OVERLOAD_SECONDS: Final = 30.0
 
 MAX_REFUSALS: Final = 3
-"""Refusals in a row that end a drain. One is not enough: an API server that has just started refuses valid accounts."""
+"""How many consecutive permanent rejections make a drain fail.
+
+One is not enough, because an API server that has just started can briefly reject valid credentials.
+"""
 
 NEEDS_HUMAN: Final = frozenset({RefusalKind.SEVERAL_BUDGETS, RefusalKind.FORBIDDEN, RefusalKind.INVALID})
-"""Refusals that only a person can end. Such a pod must not slow down the other pods of its node, which only need time."""
+"""The kinds of rejection that persist until a person changes the cluster's configuration.
+
+A pod that is rejected in this way must not delay the retries of other pods on its node, whose rejections are
+temporary.
+"""
 
 _SETTLING: Final = frozenset({RefusalKind.BUDGET_NOT_OBSERVED, RefusalKind.NAMESPACE_TERMINATING})
 _UNAUTHORIZED: Final = 401
 
 
 def needs_human(refusal: Refusal) -> bool:
-    """Return whether only a person can end it. The next attempt may get a fresh token in place of an expired one."""
+    """Return whether the rejection persists until a person intervenes.
+
+    A 401 does not count, because the next attempt may use a fresh token in place of an expired one.
+    """
     return refusal.kind in NEEDS_HUMAN and refusal.status != _UNAUTHORIZED
 
 
 def requested_wait(refusal: Refusal) -> float | None:
-    """Return the seconds the server asked to wait, capped; None if it did not, or asked for nonsense."""
+    """Return the server's Retry-After in seconds, capped at `MAX_RETRY_AFTER`, or None if it is absent or not positive."""
     wait = refusal.retry_after
     return min(wait, MAX_RETRY_AFTER) if wait is not None and wait > 0 else None
 
 
 @frozen(kw_only=True)
 class BackoffPolicy:
-    """The waits of one throttle; `EvictionThrottle` documents the attributes.
+    """The retry delays of one throttle. The attributes are the arguments of `EvictionThrottle` with the same names.
 
     Raises:
-        ValueError: The factor is so large that powers of it overflow.
+        ValueError: `factor` is above 100, so that its powers could overflow.
     """
 
     interval: float
@@ -56,24 +73,27 @@ class BackoffPolicy:
 
     @property
     def longest(self) -> float:
-        """Seconds. An interval above `max_interval` is its own maximum."""
+        """The longest delay in seconds: `max_interval`, or `interval` if that is larger."""
         return max(self.interval, self.max_interval)
 
     @property
     def memory(self) -> float:
-        """Seconds for which a key is remembered after its wait, so that its next refusal is not counted as its first."""
+        """How many seconds the throttle remembers a key after its delay ends, so that backoff continues where it left
+        off.
+        """
         return self.interval if self.factor == 1 else 2 * self.longest
 
     def wait_after_attempts(self, attempts: int) -> float:
-        """Return the wait after this many refused attempts in a row. Jitter only adds to it."""
+        """Return the delay in seconds after this many consecutive rejected attempts. Jitter never shortens the delay."""
         growth = self.factor ** min(attempts - 1, 60)
         return min(self.interval * growth, self.longest) * (1 + self.jitter * self.rng())
 
     def wait_after(self, refusal: Refusal, attempts: int) -> tuple[float, bool]:
-        """Return the wait after this refusal, and whether it is the server's Retry-After."""
+        """Return the delay in seconds after this rejection, and whether that delay came from the server's Retry-After."""
         requested = requested_wait(refusal)
         if requested is not None and refusal.kind is RefusalKind.BUDGET_NOT_OBSERVED:
-            return requested, True  # the only kind for which the server may ask for less than the interval
+            # For this kind alone, the server's Retry-After applies even if it is shorter than our own delay.
+            return requested, True
         own = self._own_wait(refusal, attempts)
         return (requested, True) if requested is not None and requested > own else (own, False)
 
@@ -89,7 +109,7 @@ class BackoffPolicy:
 
 @define
 class OverloadPause:
-    """Holds back every key while the server is overloaded, since each key's next request would meet the same server."""
+    """A pause for all keys while the API server is overloaded, because every key's requests go to that same server."""
 
     until: float = 0.0
     refusal: Refusal | None = None
@@ -97,8 +117,9 @@ class OverloadPause:
     _streak: int = 0
 
     def extend(self, refusal: Refusal, *, now: float, started: float) -> None:
-        """Pause, because an attempt that began at `started` met an overloaded server."""
-        # Requests that were under way when the pause began report the same overload, not a worse one.
+        """Start or extend the pause, because an attempt that began at time `started` was rejected for overload."""
+        # Increase the backoff only for an attempt that began after the last increase. Requests that were already in
+        # flight report the same overload, and do not show that it got worse.
         if started > self._extended_at:
             self._streak += 1
             self._extended_at = now
@@ -109,6 +130,9 @@ class OverloadPause:
         self.refusal = refusal
 
     def answered(self, *, started: float) -> None:
-        """Note a proper answer to an attempt that began at `started`: the next overload starts again with one second."""
+        """Reset the overload backoff to one second, because an attempt that began at `started` got a normal response.
+
+        An attempt that began before the latest overload does not count.
+        """
         if started > self._extended_at:
             self._streak = 0

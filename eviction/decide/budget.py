@@ -1,4 +1,4 @@
-"""One PodDisruptionBudget: the pods that it selects, and the evictions that it allows."""
+"""Parse a PodDisruptionBudget (PDB) into the pods that it selects and the number of evictions that it allows."""
 
 from __future__ import annotations
 
@@ -10,24 +10,26 @@ from attrs import define
 from eviction.decide.pods import FINISHED, PodRef, identity, read
 
 MIN_GAP: Final = 1.0
-"""Seconds between a refusal and the attempt that a change of its budget allows."""
+"""The minimum number of seconds between a rejected eviction and the early retry that a change of its PDB triggers."""
 
 Verdict: TypeAlias = Literal["allowed", "blocked", "unknown"]
 
 Place: TypeAlias = tuple[str, str]
-"""Namespace and name of a budget. An empty name stands for "some budget of this namespace"."""
+"""The namespace and name of a PDB. An empty name stands for a PDB in that namespace that has not been identified."""
 
 
 @define
 class Budget:
-    """A PodDisruptionBudget as it was last seen, corrected by the server's answers since.
+    """The last observed state of a PDB, adjusted by the responses to evictions that were sent since then.
 
     Attributes:
-        matches: The test of a pod's labels; None if the selector cannot be understood.
-        headroom: Evictions it allows; None if its status is older than its spec, makes no sense, or was proven wrong.
-        spares_unready: It allows evictions of unready pods whatever the headroom.
-        needs_all: It wants as many healthy pods as there are, so it cannot open by itself.
-        healthy: Its healthy pods.
+        matches: A function that tests a pod's labels against the selector. None if the selector could not be parsed.
+        headroom: How many evictions the PDB allows (`status.disruptionsAllowed`). None if the status is older than
+            the spec, is malformed, or was contradicted by a response from the API server.
+        spares_unready: Whether pods that are not ready can be evicted even when `headroom` is zero.
+        needs_all: Whether the PDB requires all of its pods to be healthy, so that waiting never makes it allow a
+            disruption.
+        healthy: `status.currentHealthy`.
     """
 
     namespace: str
@@ -40,10 +42,10 @@ class Budget:
 
     @classmethod
     def read(cls, budget: Any, *, api_version: str | None) -> Self:
-        """Read a dict, a client's model or an informer's object.
+        """Parse a PDB that is given as a dict, a client's model or an informer's object.
 
         Raises:
-            ValueError: It has no name or no namespace.
+            ValueError: The PDB has no name or no namespace.
         """
         namespace, name, _ = identity(budget)
         if not namespace or not name:
@@ -64,22 +66,25 @@ class Budget:
         )
 
     def selects(self, pod: PodRef) -> bool | None:
-        """Return whether it selects the pod; None if that cannot be told."""
+        """Return whether this PDB selects the pod, or None if its selector or the pod's labels are unknown."""
         return None if self.matches is None or pod.labels is None else self.matches(pod.labels)
 
     def verdict(self, pod: PodRef) -> Verdict:
-        """Return the answer for a pod that no other budget selects."""
+        """Predict whether the API server would allow the pod's eviction, assuming that no other PDB selects the pod."""
         if self.headroom is None:
             return "unknown"
         return "allowed" if self.headroom or self.spares(pod) else "blocked"
 
     def spares(self, pod: PodRef) -> bool:
-        """Return whether the pod can be evicted without using up headroom."""
+        """Return whether the pod is not ready and can be evicted without using up one of the allowed disruptions."""
         return pod.ready is False and self.spares_unready
 
 
 def spares_unready(budget: Any) -> bool:
-    """Return whether a budget lets pods that are not ready go, whatever its headroom."""
+    """Return whether a PDB allows the eviction of pods that are not ready, regardless of `disruptionsAllowed`.
+
+    That is the case if the PDB has enough healthy pods, or if its `unhealthyPodEvictionPolicy` is `AlwaysAllow`.
+    """
     status = read(budget, "status")
     healthy, desired = _integer(read(status, "currentHealthy")), _integer(read(status, "desiredHealthy"))
     enough = healthy is not None and desired is not None and healthy >= desired > 0
@@ -87,7 +92,7 @@ def spares_unready(budget: Any) -> bool:
 
 
 def unprotected(pod: PodRef) -> bool:
-    """Return whether the server evicts the pod without asking a budget."""
+    """Return whether the API server evicts the pod without checking PDBs: it is terminating, pending or finished."""
     return pod.terminating or pod.phase == "Pending" or pod.phase in FINISHED
 
 
@@ -95,12 +100,13 @@ def _api_version(budget: Any, read_in: str | None) -> str | None:
     stated = read(budget, "apiVersion")
     if isinstance(stated, str) and stated:
         return stated
-    # A dict without a version was written by hand, in the version of today. An informer's object may be an item of a LIST.
+    # Assume that a plain dict without `apiVersion` was written by hand, for policy/v1. Assume nothing for an informer's
+    # object, because the items of a LIST response omit `apiVersion` in every version.
     return read_in or (V1 if isinstance(budget, dict) else None)
 
 
 def _headroom(budget: Any, status: Any) -> int | None:
-    # A status that is older than the spec says nothing. A generation of zero is left out of the JSON.
+    # Ignore a status that was computed for an earlier spec. The JSON omits a generation of zero.
     observed = _integer(read(status, "observedGeneration")) or 0
     if observed < (_integer(read(budget, "metadata", "generation")) or 0):
         return None
@@ -120,18 +126,19 @@ Matches: TypeAlias = Callable[[Mapping[str, str]], bool]
 
 
 def _matches(selector: Any, api_version: str | None) -> Matches | None:
-    """Compile a budget's `spec.selector`; None if it cannot be understood."""
+    """Compile a PDB's `spec.selector` into a function of a pod's labels. Return None if the selector cannot be parsed."""
     if selector is None:
         return lambda _labels: False
     try:
         tests = [_equals(key, value) for key, value in _member(selector, "matchLabels", Mapping, {}).items()]
         tests += [_expression(expression) for expression in _member(selector, "matchExpressions", list, [])]
-    except ValueError:  # the server lets such a budget select nothing, but a later version may understand it
+    # Today's API server treats an invalid selector as matching nothing, but a later version may support it.
+    except ValueError:
         return None
     if not tests and api_version != V1:
         return None if api_version is None else lambda _labels: False
-    # A drain matches each pod against every budget of its namespace, and most fail at the first test. The generator was a
-    # third of that work.
+    # Run the first test outside `all()`. A drain matches each pod against every PDB in its namespace, most PDBs fail
+    # the first test, and creating the generator took a third of the time.
     first, *rest = tests or [lambda _labels: True]
     return lambda labels: first(labels) and all(test(labels) for test in rest)
 
@@ -147,18 +154,19 @@ def _member(selector: Any, name: str, kind: Any, default: Any) -> Any:
 
 def _equals(key: Any, value: Any) -> Matches:
     if not isinstance(key, str) or not isinstance(value, str):
-        raise ValueError(f"matchLabels maps texts, not {key!r} to {value!r}")  # noqa: TRY004 - as above
+        raise ValueError(f"matchLabels maps texts, not {key!r} to {value!r}")  # noqa: TRY004 - bad data, not a bad call
     return lambda labels: labels.get(key) == value
 
 
 def _expression(expression: Any) -> Matches:
     key, operator, values = (read(expression, name) for name in ("key", "operator", "values"))
     if not isinstance(key, str):
-        raise ValueError(f"an expression of a selector has no key: {expression!r}")  # noqa: TRY004 - as above
+        raise ValueError(f"an expression of a selector has no key: {expression!r}")  # noqa: TRY004 - bad data, not a bad call
     match operator, values:
         case "In" | "NotIn", [_, *_] if all(isinstance(value, str) for value in values):
             listed = operator == "In"
-            return lambda labels: (labels.get(key) in values) is listed  # an absent label is not in the list
+            # A missing label fails `In` and satisfies `NotIn`.
+            return lambda labels: (labels.get(key) in values) is listed
         case "Exists" | "DoesNotExist", None | []:
             present = operator == "Exists"
             return lambda labels: (key in labels) is present

@@ -1,4 +1,12 @@
-"""Know what PodDisruptionBudgets allow before asking the server, and resume a drain when a budget allows it again."""
+"""Track PodDisruptionBudgets (PDBs) to avoid evictions that would be rejected, and to resume a drain promptly.
+
+1. An informer reports each PDB to `BudgetIndex.set`, which stores how many disruptions it allows (its *headroom*).
+2. Before `evict_node` sends evictions, `predict_refusals` tells it which pods to skip. Because the cached status may
+   be stale, one pod of each blocking PDB is still tried from time to time. Such an attempt is called a *probe*.
+3. `learn_answer` corrects the cached status from the API server's response to each eviction.
+4. `waiting` registers a rejected node with the PDBs that select its pod. When such a PDB allows a disruption again,
+   `set` releases the node in the throttle and calls `wake`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction.decide.budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - released here
+from eviction.decide.budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.decide.seconds import at_least
@@ -20,23 +28,25 @@ if TYPE_CHECKING:
 
 __all__ = ["BudgetIndex"]
 
-# A timer that fires a little early must not find the status still valid that it was set to outlast.
+# A tolerance in seconds for timers that fire slightly early. Without it, a pass that was scheduled for the moment when
+# a cached status expires could find that status still valid, and skip its probe.
 _EARLY: Final = 1e-3
 
 _TURN_SECONDS: Final = 5.0
-"""How long a probe that is due waits for the key whose pod has its turn."""
+"""How long a due probe is reserved for the pod that was tried least recently, before any other pod may be probed."""
 _REMEMBER_SECONDS: Final = 3600.0
 
 
 @define
 class _Budget(Budget):
-    """A budget in the index. Times are on the throttle's clock.
+    """A PDB with the index's own bookkeeping. Times are on the throttle's clock.
 
     Attributes:
-        confirmed_at: When it was seen, or when the server confirmed it.
-        probed_at: When the server last answered for it, or it was first seen without headroom.
-        mark: The throttle's mark when it was seen.
-        released: Keys that were released because of it since it was seen.
+        confirmed_at: When the informer reported this state, or a rejection from the API server last confirmed it.
+        probed_at: When the API server last responded to an eviction under this PDB, or when the PDB was first seen
+            to allow no disruption.
+        mark: The value of `throttle.mark()` when the informer reported this state.
+        released: How many keys have been released since the informer reported this state.
     """
 
     confirmed_at: float = 0.0
@@ -47,12 +57,13 @@ class _Budget(Budget):
 
 @define
 class _Waiter:
-    """A key that waits for a budget.
+    """A throttle key, usually a node, that is waiting for a PDB to allow a disruption.
 
     Attributes:
-        order: Its place in the queue.
-        armed: The throttle made the key wait. Once it no longer does, there is nothing to release.
-        pods: The pods that were refused.
+        order: A sequence number. Keys that began to wait earlier are released first.
+        armed: Whether the throttle was delaying the key when it was registered. If so, the waiter is obsolete once
+            that delay has ended.
+        pods: The key's pods whose evictions were rejected.
     """
 
     order: int
@@ -61,24 +72,31 @@ class _Waiter:
 
 
 class BudgetIndex:
-    """Predicts refusals, and resumes a drain about a second after its budget allows it, instead of an interval later.
+    """Watches PodDisruptionBudgets (PDBs), so that a blocked drain resumes within about a second of a PDB allowing it.
 
-        index = BudgetIndex(throttle, wake=queue.put_nowait)
-        index.follow(informer)  # of PodDisruptionBudgets
+    Without an index, a blocked node is retried only when the throttle's interval ends. Pass the index to
+    `evict_node` as `budgets=`, which then also skips evictions that a PDB is known to block.
 
-    The server has the last word. Every `probe_every` seconds one pod of a closed budget is tried, each in turn, and if it can
-    be evicted, the others are tried as well. So if the watch of the budgets dies, no pod waits for more than an interval.
+    ```python
+    index = BudgetIndex(throttle, wake=queue.put_nowait)
+    index.follow(informer)  # an informer of PodDisruptionBudgets
+    ```
 
-    A refused request can be a signal: KubeVirt's webhook starts a migration. So each pod of a budget that cannot open by itself
-    is tried once, at once, and a pod that has finished ends the wait of its key.
+    The index never relies on its cache alone. Every `probe_every` seconds, one pod of each blocking PDB is tried,
+    with the pods taking turns. If that eviction succeeds, the other pods are tried too. So even if the PDB watch
+    stops working, no pod waits for longer than one interval.
 
-    Can be fed from another thread. `wake` is called without a lock, in the thread that brought the change.
+    A rejected eviction can have a useful side effect: KubeVirt's webhook, for example, starts a live migration. For
+    that reason, if a PDB requires all of its pods to be healthy, each of those pods is tried once immediately, and
+    its node is released as soon as the pod has finished.
+
+    The index is thread-safe. `wake` is called with no lock held, in the thread that reported the change.
 
     Args:
-        throttle: The throttle whose keys are released. Its clock is used.
-        wake: Called with each released key. Put it into the work queue.
-        probe_every: Seconds for which a budget's status is believed. By default the interval of the throttle.
-        metrics: Where to count releases, for the resume latency.
+        throttle: The throttle whose keys the index releases. The index uses its clock too.
+        wake: A function that is called with each released key. It should add the key to your work queue.
+        probe_every: How many seconds a PDB's cached status is trusted. The default is the throttle's interval.
+        metrics: The metrics in which releases are recorded, to measure how quickly drains resume.
 
     Raises:
         ValueError: `probe_every` is negative or not finite.
@@ -102,19 +120,22 @@ class BudgetIndex:
         self._quarantined: dict[str, set[str]] = {}
         self._waiters: dict[Place, dict[Hashable, _Waiter]] = {}
         self._places: dict[Hashable, dict[Place, None]] = {}
-        self._refused_at: dict[str, float] = {}  # by the pod's uid, oldest first
+        self._refused_at: dict[str, float] = {}  # The time of each pod's last rejection, by uid, oldest first.
         self._order = 0
 
-    # ------------------------------------------------------------------ fed by an informer
+    # ------------------------------------------------------------------ informer handlers
 
     def follow(self, informer: Any, /) -> Any:
-        """Learn of budgets from an informer of `poddisruptionbudgets`, policy/v1 or policy/v1beta1.
+        """Keep the index up to date from an informer, by registering `set`, `drop` and `quarantined` as its handlers.
+
+        Args:
+            informer: An informer of `poddisruptionbudgets` in policy/v1 or policy/v1beta1.
 
         Returns:
-            What the informer's `add_handler` returns.
+            The registration that the informer's `add_handler` returned.
 
         Raises:
-            ValueError: It is an informer of another resource.
+            ValueError: The informer watches a different resource.
         """
         resource = informer.resource
         if resource.plural != "poddisruptionbudgets":
@@ -127,18 +148,19 @@ class BudgetIndex:
         return informer.add_handler(on_add=learn, on_update=learn, on_delete=self.drop, on_quarantined=self.quarantined)
 
     def set(self, budget: Any, updated: Any = None, /, *, api_version: str | None = None) -> None:
-        """Learn of a new or changed budget. Fits `on_add(new)` and `on_update(old, new)` of an informer.
+        """Record a new or changed PDB, and release as many waiting keys as it allows disruptions, oldest first.
 
-        Releases as many waiting keys as the budget allows disruptions, oldest first.
+        This method can be used as an informer's `on_add(new)` and `on_update(old, new)` handler.
 
         Args:
-            budget: A dict, a client's model or an informer's object.
-            updated: The new state, if `budget` is the old one.
-            api_version: The version it was read in. The items of a LIST do not say it, and an empty selector selects every
-                pod in policy/v1, but none in policy/v1beta1. If it is not known, the server is asked about such pods.
+            budget: The PDB, as a dict, a client's model or an informer's object.
+            updated: The new state of the PDB, if `budget` is its old state.
+            api_version: The API version in which the PDB was read, because the items of a LIST response omit it. It
+                matters for an empty selector, which selects every pod in policy/v1 and none in policy/v1beta1. If
+                the version is unknown, the index makes no prediction for such a PDB.
 
         Raises:
-            ValueError: It has no name or no namespace.
+            ValueError: The PDB has no name or no namespace.
         """
         learned = _Budget.read(budget if updated is None else updated, api_version=api_version)
         learned.confirmed_at = learned.probed_at = self._throttle.now()
@@ -151,14 +173,18 @@ class BudgetIndex:
             self._budgets.setdefault(learned.namespace, {})[learned.name] = learned
             self._quarantined.get(learned.namespace, set()).discard(learned.name)
             released = list(self._freed_by(learned))
-            # The pod may have finished. Only a pass sees that, so these keys are woken but not released.
+            # The PDB lost a healthy pod, which may be a waiting pod that has finished. Only the caller's next pass can
+            # see that, so wake these keys without releasing them in the throttle.
             woken = list(self._waiters.get((learned.namespace, learned.name), ())) if lost_pod else []
         self._release(released)
         for key in woken:
             self._wake(key)
 
     def drop(self, budget: Any, /) -> None:
-        """Learn that a budget was deleted, and release the keys that only it blocked. Fits `on_delete(last)`."""
+        """Record that a PDB was deleted, and release the keys that no other PDB blocks.
+
+        This method can be used as an informer's `on_delete(last)` handler.
+        """
         namespace, name = _place(budget)
         with self._lock:
             self._budgets.get(namespace, {}).pop(name, None)
@@ -174,23 +200,28 @@ class BudgetIndex:
         self._release(free)
 
     def quarantined(self, old: Any, entry: Any, /) -> None:  # noqa: ARG002 - the signature of an informer's handler
-        """Learn of a budget that cannot be read: its namespace is unknown from now on. Fits `on_quarantined(old, entry)`.
+        """Record that a PDB is invalid and was quarantined, so that no predictions are made for pods in its namespace.
 
-        Until it can be read again or is dropped. An informer does not report the deletion of an object that was never
-        readable: call `drop(entry)` then. Until that the server is asked as if there were no index.
+        Evictions in that namespace are then sent as if there were no index, until the PDB is passed to `set` or
+        `drop`. An informer does not report the deletion of an object that was never valid, so call `drop(entry)`
+        yourself in that case.
+
+        This method can be used as an informer's `on_quarantined(old, entry)` handler.
         """
         namespace, name = _place(entry)
         with self._lock:
             self._budgets.get(namespace, {}).pop(name, None)
             self._quarantined.setdefault(namespace, set()).add(name)
 
-    # ------------------------------------------------------------------ asked by a drain
+    # ------------------------------------------------------------------ used during a drain
 
     def verdict(self, pod: PodLike, /) -> Verdict:
-        """Return what the server would say about evicting the pod.
+        """Predict whether the API server would allow the pod's eviction.
 
-        "unknown" if a budget's status is older than its spec or than `probe_every`, if a budget or selector cannot be read,
-        or if the pod's labels are not known.
+        Returns:
+            "allowed", "blocked" or "unknown". The result is "unknown" if a PDB's status is older than its spec, if a
+            blocking status is older than `probe_every`, if a PDB or its selector is invalid, or if the pod's labels
+            are not known.
 
         Raises:
             ValueError: The pod has no name, namespace or uid.
@@ -200,7 +231,10 @@ class BudgetIndex:
             return self._verdict(ref, self._throttle.now() - self._probe_every)[0]
 
     def budget_of(self, pod: PodRef, /) -> tuple[str, str] | None:
-        """Return namespace and name of the one budget whose headroom the pod needs; None if there is none, or it is not known."""
+        """Return the namespace and name of the PDB that must allow a disruption before the pod can be evicted.
+
+        Return None if no PDB restricts the pod, if several PDBs select it, or if the index cannot tell.
+        """
         with self._lock:
             match self._verdict(pod, 0.0):
                 case _, [budget] if not budget.spares(pod):
@@ -208,19 +242,19 @@ class BudgetIndex:
         return None
 
     def headroom(self, budget: tuple[str, str], /) -> int | None:
-        """Return the evictions that the budget of this namespace and name allows; None if that is not known."""
+        """Return how many disruptions the PDB with this `(namespace, name)` allows, or None if that is unknown."""
         with self._lock:
             known = self._budgets.get(budget[0], {}).get(budget[1])
             return None if known is None else known.headroom
 
     def waiting(self, key: Hashable, pod: PodLike, /, *, since: int | None = None) -> None:
-        """Wake and release the key once the budgets of this pod allow it.
+        """Register a key to be released and woken as soon as the pod's PDBs allow its eviction.
 
         Args:
-            key: A key of the throttle.
-            pod: The pod that was refused.
-            since: `throttle.mark()` from before the attempt. Without it, a budget that changed during the attempt is missed,
-                and the key waits for its interval.
+            key: The throttle key, usually the pod's node.
+            pod: The pod whose eviction was rejected.
+            since: What `throttle.mark()` returned before the eviction was sent. Without it, the index misses a PDB
+                that changed while the request was in flight, and the key waits for the full interval.
         """
         ref = PodRef.of(pod)
         with self._lock:
@@ -239,19 +273,21 @@ class BudgetIndex:
             self._release([key])
 
     def forget(self, key: Hashable, /) -> None:
-        """Forget that the key waits, because its node left or its drain is over."""
+        """Unregister a waiting key, for example because its node was deleted or its drain has finished."""
         with self._lock:
             self._forget(key)
 
     def predict_refusals(self, pods: Iterable[PodRef], /, *, since: float | None = None) -> dict[PodRef, Refusal]:
-        """Return the pods that need not be tried now, with the refusal the server would answer.
+        """Return the pods whose evictions should be skipped for now, each with the rejection that is expected.
 
-        Of the pods under one budget, as many are left to try as it allows disruptions. Of those under a closed one: all that
-        were never tried, if it cannot open by itself; else one, if a probe is due.
+        If a PDB allows n disruptions, n of its pods are left to be tried. If it allows none, all of its pods are
+        skipped, except for one when a probe is due. If the PDB requires all of its pods to be healthy, pods that
+        have never been tried are not skipped.
 
         Args:
-            pods: The pods of one attempt.
-            since: The time on the throttle's clock from which on a status is believed. By default `probe_every` seconds ago.
+            pods: The pods that the caller is about to evict.
+            since: The oldest time, on the throttle's clock, from which a cached status is still trusted. The default
+                is `probe_every` seconds ago.
         """
         known: dict[PodRef, Refusal] = {}
         groups: dict[Place, tuple[_Budget, list[PodRef]]] = {}
@@ -270,7 +306,10 @@ class BudgetIndex:
         return known
 
     def release_finished(self, key: Hashable, pods: Iterable[PodRef], /) -> None:
-        """Release the key if a pod that it waits for has finished since. No budget protects such a pod."""
+        """Release the key if one of the given pods has finished since its eviction was rejected.
+
+        A PDB does not protect a pod that has succeeded or failed, so its eviction can be retried immediately.
+        """
         if not (finished := [pod for pod in pods if pod.phase in FINISHED]):
             return
         with self._lock:
@@ -280,22 +319,26 @@ class BudgetIndex:
             self._throttle.release(key, min_gap=MIN_GAP)
 
     def recheck_in(self, pods: Iterable[PodRef], /) -> float | None:
-        """Return the seconds until a probe is due for a budget that blocks one of these pods; None if there is none."""
+        """Return the seconds until the next probe of a PDB that selects one of these pods, or None if there is no such
+        PDB.
+        """
         with self._lock:
             selecting = [self._selecting(pod) for pod in pods]
             oldest = min((budgets[0].probed_at for budgets in selecting if len(budgets) == 1), default=None)
             if oldest is None:
                 return None
             left = oldest + self._probe_every - self._throttle.now()
-            return left if left > _EARLY else MIN_GAP  # it is another key's turn
+            # If a probe is already due, then it is reserved for a pod of another key, so check again shortly.
+            return left if left > _EARLY else MIN_GAP
 
     def learn_answer(self, pod: PodRef, refusal: Refusal | None, /, *, since: int) -> None:
-        """Correct a budget's status by the server's answer to an eviction.
+        """Correct the cached status of the pod's PDB from the API server's response to an eviction.
 
         Args:
-            pod: The pod that was tried.
-            refusal: None if it was evicted.
-            since: `throttle.mark()` from before the attempt. A status that arrived later already counts the eviction.
+            pod: The pod whose eviction was sent.
+            refusal: The rejection, or None if the pod was evicted.
+            since: What `throttle.mark()` returned before the eviction was sent. A status that arrived after that is
+                assumed to account for the eviction already, and is not corrected.
         """
         with self._lock:
             now = self._throttle.now()
@@ -313,17 +356,18 @@ class BudgetIndex:
                 if refusal.kind is RefusalKind.BUDGET:
                     budget.headroom, budget.confirmed_at = 0, now
                 return
-            # An eviction that the status did not allow proves it wrong: from now on it says nothing, and holds no key.
+            # If the eviction succeeded although the cached status allowed none, that status is stale. Treat the
+            # headroom as unknown from now on, and release the keys that were waiting for this PDB.
             freed = list(self._waiters.get((budget.namespace, budget.name), ())) if budget.headroom == 0 else []
             budget.headroom = budget.headroom - 1 if budget.headroom else None
             for key in freed:
                 self._forget(key)
         self._release(freed)
 
-    # ------------------------------------------------------------------ under the lock
+    # ------------------------------------------------------------------ called with the lock held
 
     def _probes(self, budget: _Budget, pods: list[PodRef], since: float) -> list[PodRef]:
-        """Return the pods to try although their budget is closed."""
+        """Return the pods to try even though their PDB's cached status allows no disruption."""
 
         def refused_at(pod: PodRef) -> float:
             return self._refused_at.get(pod.uid, -math.inf)
@@ -345,7 +389,7 @@ class BudgetIndex:
             del self._refused_at[oldest]
 
     def _selecting(self, pod: PodRef) -> list[_Budget]:
-        """The budgets that select the pod, or may do so."""
+        """Return the PDBs that select the pod, including those for which that cannot be determined."""
         return [budget for budget in self._budgets.get(pod.namespace, {}).values() if budget.selects(pod) is not False]
 
     def _verdict(self, pod: PodRef, since: float) -> tuple[Verdict, list[_Budget]]:
@@ -354,7 +398,8 @@ class BudgetIndex:
         budgets = self._selecting(pod)
         if self._quarantined.get(pod.namespace) or any(budget.selects(pod) is None for budget in budgets):
             return "unknown", []
-        verdict: Verdict = "allowed" if not budgets else "blocked"  # two budgets on one pod: always refused
+        # The API server always rejects the eviction of a pod that several PDBs select.
+        verdict: Verdict = "allowed" if not budgets else "blocked"
         if len(budgets) == 1:
             verdict = budgets[0].verdict(pod)
         if verdict == "blocked" and any(budget.confirmed_at < since for budget in budgets):
@@ -362,14 +407,14 @@ class BudgetIndex:
         return verdict, budgets
 
     def _freed_by(self, budget: _Budget) -> Iterator[Hashable]:
-        """Take the waiting keys that this change frees, oldest first, as many as the budget allows disruptions."""
+        """Unregister and yield the waiting keys that this PDB now allows, oldest first, up to its allowed disruptions."""
         own = self._waiters.get((budget.namespace, budget.name), {})
         unsure = self._waiters.get((budget.namespace, ""), {})
         waiting = [(waiter, key, True) for key, waiter in own.items()]
         waiting += [(waiter, key, False) for key, waiter in unsure.items()]
         for waiter, key, registered in sorted(waiting, key=lambda entry: entry[0].order):
             if waiter.armed and self._throttle.peek(key) is None:
-                self._forget(key)  # its wait ended in another way
+                self._forget(key)  # The throttle no longer delays this key, so there is nothing to release.
             elif any(self._frees(budget, pod, registered=registered) for pod in waiter.pods):
                 self._forget(key)
                 yield key
@@ -377,7 +422,8 @@ class BudgetIndex:
     def _frees(self, budget: _Budget, pod: PodRef, *, registered: bool) -> bool:
         selects = budget.selects(pod)
         since = self._throttle.now() - self._probe_every
-        if selects is False:  # the budget selected the pod when the key began to wait, and no longer does
+        # The PDB no longer selects the pod. That frees the pod only if it was waiting for this very PDB.
+        if selects is False:
             return registered and self._verdict(pod, since)[0] == "allowed"
         if budget.released >= (budget.headroom or 0) or (selects and self._verdict(pod, since)[0] != "allowed"):
             return False
@@ -388,7 +434,8 @@ class BudgetIndex:
         return budget.mark > since and self._frees(budget, pod, registered=True)
 
     def _drop_stale(self, place: Place) -> None:
-        # One check per registration keeps nodes that left from piling up where a budget never changes.
+        # Check the oldest waiter each time a new one is registered. Otherwise the keys of deleted nodes would
+        # accumulate under a PDB that never changes.
         waiters = self._waiters.get(place, {})
         oldest = next(iter(waiters.items()), None)
         if oldest is not None and oldest[1].armed and self._throttle.peek(oldest[0]) is None:
@@ -400,7 +447,7 @@ class BudgetIndex:
             if not self._waiters[place]:
                 del self._waiters[place]
 
-    # ------------------------------------------------------------------ without the lock
+    # ------------------------------------------------------------------ called without the lock
 
     def _release(self, keys: Iterable[Hashable]) -> None:
         for key in keys:
@@ -412,7 +459,7 @@ class BudgetIndex:
 
 def _place(budget: Any) -> Place:
     namespace, name, _ = identity(budget)
-    if not name:  # a quarantine entry has only a key
+    if not name:  # A quarantine entry may have only a `namespace/name` key.
         key = read(budget, "key")
         namespace, _, name = key.rpartition("/") if isinstance(key, str) else ("", "", "")
     return namespace, name

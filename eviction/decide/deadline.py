@@ -1,11 +1,11 @@
-"""The time by which a drain has to be over. It shortens a delay, so that a pass runs when the time is up.
+"""The time by which a drain must finish. A deadline shortens a requeue, so that the controller runs when time is up.
 
-A drain that may take ten seconds, and a throttle that wants to try again in thirty:
+In this example the drain may take ten seconds, and the throttle asks for a retry in thirty:
 
 >>> from datetime import datetime, timedelta, timezone
 >>> from eviction import Deadline, Requeue
 >>> start = datetime(2026, 1, 1, tzinfo=timezone.utc)
->>> clock = iter([100.0, 100.0, 110.0, 110.0]).__next__       # time.monotonic where you leave it out
+>>> clock = iter([100.0, 100.0, 110.0, 110.0]).__next__       # the default is time.monotonic
 >>> deadline = Deadline.since(start, 10, now=start, clock=clock)
 >>> deadline.clamp(Requeue.after(30))
 Requeue(delay=10.0)
@@ -25,19 +25,24 @@ from attrs import field, frozen
 from eviction.decide.requeue import Requeue, soonest
 from eviction.decide.seconds import at_least
 
-# Event loops fire timers up to their clock's resolution early: the pass that a timer starts must see the deadline passed.
+# An event loop can fire a timer early by up to its clock's resolution. Treat a deadline that is this close as expired,
+# so that the pass that was scheduled for the deadline sees it as expired.
 _TICK: Final = 1e-6
 
 
 @frozen
 class Deadline:
-    """The moment at which a drain has to be over. `Deadline()` never comes.
+    """The time by which a drain must finish. Create one with `Deadline.since`; a plain `Deadline()` never expires.
 
-    It is a point in time and not a number of attempts: a limit of two hours, counted as 360 attempts of 20 s, took eleven
-    hours (gardener/machine-controller-manager#785). The start of the drain comes from the API object, so it survives a
-    restart. From then on the monotonic clock counts, and a change of the wall clock does not move the deadline.
+    A deadline is a point in time rather than a number of attempts, because attempts can take longer than planned: a
+    two-hour limit that was counted as 360 attempts of 20 s once took eleven hours
+    (gardener/machine-controller-manager#785).
 
-    Look at `expired` before you ask a throttle.
+    Store the start time of the drain in an API object, so that the deadline survives a restart. Once created, a
+    `Deadline` uses the monotonic clock, so changes of the wall clock do not affect it.
+
+    Check `expired` before you ask a throttle for a permit. Otherwise a throttled node would hide an expired
+    deadline.
     """
 
     _left: float | None = None
@@ -55,19 +60,21 @@ class Deadline:
         now: datetime | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> Deadline:
-        """Return the deadline of something that started at this time and may take this long.
+        """Return the deadline that expires `timeout` after `started_at`.
 
         Args:
-            started_at: When it started, with a time zone. None: it has not started, so there is no deadline yet. In the
-                future, because another machine's clock is ahead: the whole timeout is left.
-            timeout: Seconds or a timedelta. None: no deadline.
-            zero: What a timeout of zero means. "unlimited" is what kubectl and Cluster API mean by it.
-            now: The current time, with a time zone.
-            clock: A monotonic clock in seconds, which counts from now on.
+            started_at: The start time, with a time zone. None means that the work has not started, so the deadline
+                never expires. If the start is in the future because of clock skew, the full timeout remains.
+            timeout: The time allowed, in seconds or as a timedelta. With None, the deadline never expires.
+            zero: What a timeout of zero means. kubectl and Cluster API treat it as "unlimited".
+            now: The current time, with a time zone. The default is the system's time.
+            clock: A function that returns monotonic time in seconds. It measures the time that passes after this
+                call.
 
         Raises:
-            ValueError: A datetime without time zone; a timeout that is negative, NaN, infinite, text or bool; another `zero`.
-            TypeError: A start or a present that is not a datetime, such as a number of seconds or a text.
+            ValueError: A datetime has no time zone, the timeout is not a finite and non-negative duration, or `zero`
+                has an unknown value.
+            TypeError: `started_at` or `now` is not a datetime, but for example a number or a string.
         """
         if zero not in ("unlimited", "expired"):
             raise ValueError(f'zero must be "unlimited" or "expired", not {zero!r}')
@@ -80,25 +87,26 @@ class Deadline:
 
     @staticmethod
     def earliest(*deadlines: Deadline) -> Deadline:
-        """Return the deadline that comes first; `Deadline()` if none of them ever comes."""
+        """Return the deadline that expires first, or `Deadline()` if none of them ever expires."""
         running = [(left, deadline) for deadline in deadlines if (left := deadline.remaining()) is not None]
         return min(running, key=lambda pair: pair[0])[1] if running else Deadline()
 
     @property
     def expired(self) -> bool:
-        """True once the deadline has passed."""
+        """Whether the deadline has passed."""
         return self.remaining() == 0
 
     def remaining(self) -> float | None:
-        """Seconds left, never negative; None if there is no deadline."""
+        """Return the seconds that remain, which is 0 after the deadline, or None if the deadline never expires."""
         left = self._seconds_left()
         return None if left is None else max(0.0, left)
 
     def clamp(self, requeue: Requeue, /) -> Requeue:
-        """Shorten a requeue to what is left until the deadline; never lengthen it.
+        """Shorten a requeue so that it is due no later than the deadline. A requeue is never made longer.
 
-        `DONE` becomes the deadline itself, because no event will announce it. After the deadline the answer is always
-        `NOW`; the floor of `PassResults` keeps that from spinning.
+        `Requeue.DONE` becomes a requeue at the deadline, because no watch event will announce that time is up. After
+        the deadline the result is always `Requeue.NOW`; set `floor` in `PassResults` to keep that from becoming a
+        hot loop.
         """
         left = self._seconds_left()
         if left is None:
@@ -106,10 +114,10 @@ class Deadline:
         return soonest(requeue, Requeue(left, deadline_in=left)) if left > 0 else Requeue(0.0, overdue=-left)
 
     def _seconds_left(self) -> float | None:
-        """Negative once the deadline has passed."""
+        """Return the seconds until the deadline, which are negative after it, or None if it never expires."""
         if self._left is None:
             return None
-        # A monotonic clock that runs backwards (a bad fake, a restored VM) must not give out more than there was.
+        # If the clock runs backwards, as a faulty test clock or a restored VM can, do not extend the deadline.
         left = self._left - max(0.0, self._clock() - self._anchor)
         return 0.0 if 0 < left <= _TICK else left
 
@@ -120,7 +128,8 @@ def _utc(moment: datetime, what: str) -> datetime:
             f"{what} is a datetime with a time zone, not {moment!r:.200}: datetime.now(UTC), or of what you have "
             "datetime.fromtimestamp(seconds, UTC) or datetime.fromisoformat(text)"
         )
-    # Also because subtracting two datetimes of one zone would compare their wall clocks, an hour off across a DST change.
+    # Convert to UTC, because Python subtracts two datetimes of the same zone by their wall-clock values, which is off
+    # by an hour across a daylight saving change.
     if moment.tzinfo is None or moment.utcoffset() is None:
         raise ValueError(
             f"{what} needs a time zone, such as datetime.now(UTC) has: {moment!r} could be any of 24 moments"

@@ -1,6 +1,6 @@
-"""Collect when each part of a pass wants to be looked at again, and which parts failed.
+"""Combine the requeues and errors from the parts of one pass, so that the earliest requeue wins.
 
-One pass over three nodes. The second wants to come back first, and the third fails:
+In this pass over three nodes, the second asks for the earliest requeue, and the third raises an exception:
 
 >>> from eviction import PassResults, Requeue
 >>> results = PassResults()
@@ -25,28 +25,33 @@ from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue, soonest
 from eviction.decide.seconds import at_least
 
-# Seconds that do not count on the real clock, so that a short pass returns its delays as they were reported, in any order.
+# With the default clock, ignore elapsed times up to this many seconds. A short pass then returns a delay exactly as it
+# was reported, whatever the order of the reports.
 _INSTANT: Final = 0.1
 
-# The deadline and the beginning of the pass are read from the real clock one after the other.
+# With the default clock, allow this many seconds of error when comparing a deadline with the start of the pass, because
+# the two come from separate readings of the clock.
 _READING: Final = 1e-4
 
 
 class PassResults:
-    """The results of one pass over many things. Make a new one when the pass begins, and read `requeue` when it ends.
+    """Collects the requeues and errors of one pass of a controller over many things, such as nodes.
 
-    Every delay counts from when it was reported: after a pass that took 20 seconds, a delay of 30 has 10 left. The earliest
-    one wins. A part that raised does not hide the others, and is tried again itself.
+    Create a new instance when the pass begins, report each node's `Requeue` with `collect` or `add`, and read
+    `requeue` when the pass ends. The earliest requeue wins. Each delay counts from the time when it was reported, so
+    a delay of 30 seconds that was reported 20 seconds ago has 10 seconds left. If one part of the pass raises an
+    exception, the other parts still run, and the failed part gets a requeue of its own.
 
     Args:
-        floor: Shortest delay to return, in seconds. It never delays the first pass after a deadline. The passes after that
-            one respect it, so a pass that always answers `NOW` does not spin.
-        ceiling: Longest delay to return, in seconds. `DONE` stays `DONE`.
-        retry_errors_in: Seconds after which a part that raised is tried again.
-        clock: A monotonic clock in seconds. On the default one, a tenth of a second does not count.
+        floor: The shortest delay to return, in seconds. It prevents a hot loop if a part always reports
+            `Requeue.NOW`. It does not apply to the first pass after a deadline, which runs on time.
+        ceiling: The longest delay to return, in seconds. It does not turn `Requeue.DONE` into a requeue.
+        retry_errors_in: The delay in seconds for a part that raised an exception.
+        clock: A function that returns monotonic time in seconds. With the default clock, up to 0.1 s of elapsed time
+            is not subtracted from a delay.
 
     Raises:
-        ValueError: A number is negative or not finite, or the floor is above the ceiling.
+        ValueError: A number is negative or not finite, or `floor` is above `ceiling`.
     """
 
     def __init__(
@@ -71,44 +76,56 @@ class PassResults:
     def collect(
         self, source: Hashable, /, *, deadline: Deadline | None = None
     ) -> AbstractContextManager[Callable[[Requeue | None], None], bool]:
-        """Run one part of the pass: `with results.collect(node, deadline=deadline) as report: ... report(requeue)`.
+        """Return a context manager that runs one part of the pass and catches its exceptions.
 
-        An exception is kept in `errors`, the part is tried again later, but no later than at its deadline, and the pass goes
-        on. Cancellation, KeyboardInterrupt and whatever else is not an `Exception` are raised as usual.
+        Use it as `with results.collect(node) as report:`, and call `report(requeue)` inside the block. If the block
+        raises an `Exception`, it is stored in `errors`, the part is requeued after `retry_errors_in` seconds, and
+        the pass continues. Cancellation, `KeyboardInterrupt` and other exceptions that do not derive from
+        `Exception` propagate.
+
+        Args:
+            source: What identifies this part, such as the name of a node.
+            deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that.
         """
         return _Part(self, source, deadline)
 
     def add(self, source: Hashable, requeue: Requeue | None, /, *, deadline: Deadline | None = None) -> None:
-        """Report when to look at one part again, clamped to its deadline if one is given.
+        """Report when one part of the pass needs to run again.
+
+        Args:
+            source: What identifies this part, such as the name of a node.
+            requeue: When to run again. None is the same as `Requeue.DONE`.
+            deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that.
 
         Raises:
-            TypeError: Neither a Requeue nor None.
+            TypeError: `requeue` is neither a `Requeue` nor None.
         """
         wanted = soonest(requeue)
         self._reports.append(_Report(source, wanted if deadline is None else deadline.clamp(wanted), self._clock()))
 
     @property
     def requeue(self) -> Requeue:
-        """The time of the next pass, counted from now. `DONE` if no part wants one."""
+        """The earliest reported requeue, counted from now, or `Requeue.DONE` if no part asked for one."""
         return self._first()[0]
 
     @property
     def source(self) -> Hashable | None:
-        """The part that wants the next pass; of equal ones the first by text. None if no part does."""
+        """The part that asked for the earliest requeue, or None if no part did. Ties are broken by `str(source)`."""
         return self._first()[1]
 
     @property
     def errors(self) -> Mapping[Hashable, Exception]:
-        """The exception of each part; an ExceptionGroup if it raised several times."""
+        """The exception of each part that failed, by source. A part that failed several times has an `ExceptionGroup`."""
         return MappingProxyType({source: _as_one(source, errors) for source, errors in self._errors.items()})
 
     def raise_errors(self) -> None:
-        """Raise the exceptions of the pass, if there are any. For tests, and for commands that make a single pass.
+        """Raise the exceptions that were caught during the pass, if there are any.
 
-        A controller logs `errors` and returns `requeue`: raising would lose the time of the next pass.
+        This is meant for tests and for commands that make a single pass. A controller should log `errors` and return
+        `requeue` instead, because raising would discard the requeue.
 
         Raises:
-            ExceptionGroup: All exceptions, in the order they came.
+            ExceptionGroup: At least one part failed. The group contains every exception that was caught.
         """
         if kept := [error for errors in self._errors.values() for error in errors]:
             raise ExceptionGroup(f"{len(self._errors)} part(s) of the pass failed", kept)
@@ -116,7 +133,9 @@ class PassResults:
     def _failed(self, source: Hashable, error: Exception, deadline: Deadline | None) -> None:
         self._errors.setdefault(source, []).append(error)
         requeue = self._retry_errors
-        if deadline is not None:  # it may shorten the wait, but once it has passed, there is no hurry any more
+        # Keep the full retry delay, but record the deadline. `_first` then shortens the delay to an upcoming deadline,
+        # while an expired deadline does not cause immediate retries for ever.
+        if deadline is not None:
             requeue = evolve(deadline.clamp(requeue), delay=requeue.delay)
         self.add(source, requeue)
 
@@ -142,7 +161,11 @@ class PassResults:
         return Requeue(delay, deadline_in=min(deadlines, default=None)), source
 
     def _deadline_in(self, report: _Report, elapsed: float) -> float | None:
-        """Seconds until the nearest deadline that this pass could not see expired when it began; 0 if it passed since."""
+        """Return the seconds until the report's deadline, at which another pass must run regardless of `floor`.
+
+        Return 0 if the deadline expired during this pass. Return None if there is no deadline, or if it had expired
+        before this pass began, because then this pass has already had the chance to handle it.
+        """
         requeue = report.requeue
         if requeue.overdue is not None and report.at - requeue.overdue > self._started + self._reading:
             return 0.0
@@ -151,7 +174,7 @@ class PassResults:
 
 @frozen
 class _Report:
-    """One answer, and the time at which it was given."""
+    """The requeue that one part reported, and the time when it was reported."""
 
     source: Hashable
     requeue: Requeue
@@ -160,7 +183,11 @@ class _Report:
 
 @frozen
 class _Part:
-    """A class and not a generator, so that type checkers see that it may swallow an exception."""
+    """The context manager that `PassResults.collect` returns.
+
+    It is a class rather than a `contextmanager` generator, so that type checkers can see that it may suppress an
+    exception.
+    """
 
     results: PassResults
     source: Hashable
@@ -172,7 +199,7 @@ class _Part:
     def __exit__(self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /) -> bool:
         if not isinstance(e, Exception):
             return False
-        self.results._failed(self.source, e, self.deadline)  # noqa: SLF001 - one idea in two classes
+        self.results._failed(self.source, e, self.deadline)  # noqa: SLF001 - _Part is a helper of PassResults
         return True
 
 

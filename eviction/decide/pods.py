@@ -1,4 +1,4 @@
-"""The pods to evict, in whatever form the caller has them, and which of them a drain must leave alone."""
+"""Read pods in any of the forms that callers have, and select the pods that a drain should evict."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from attrs import field, frozen
 
 FINISHED: Final = frozenset({"Succeeded", "Failed"})
 SHOWN_PODS: Final = 5
-"""A text for a status condition names so many pods."""
+"""The maximum number of pods that the message of a status condition names."""
 
 _NAMESPACE: Final = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _CAMEL: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])")
 
 
 class _Identified(Protocol):
-    """An object of an informer, or a `PodRef`."""
+    """An object with a name, namespace and uid as attributes, such as an informer's object or a `PodRef`."""
 
     @property
     def name(self) -> str: ...
@@ -35,25 +35,29 @@ class _Model(Protocol):
 
 
 PodLike: TypeAlias = Mapping[str, Any] | _Identified | _Model
-"""A pod as people have it: an informer's object, a client's `V1Pod`, a dict or a `PodRef`."""
+"""A pod in any supported form: an informer's object, a client's `V1Pod`, a dict or a `PodRef`."""
 
 
 @frozen(kw_only=True)
 class PodRef:
-    """One pod, told from a later pod of the same name by its uid. Compares by identity.
+    """A reference to one pod. The uid distinguishes it from a later pod with the same name.
+
+    Two references are equal if `name`, `namespace`, `uid` and `terminating` are equal.
 
     Attributes:
         name: `metadata.name`.
         namespace: `metadata.namespace`.
         uid: `metadata.uid`.
-        terminating: It has a deletion timestamp.
-        labels: Its labels, which tell the budgets that protect it; None if unknown. Not part of equality, as the rest.
-        phase: `status.phase`; empty if unknown. Budgets do not protect pods that are pending or finished.
-        ready: Whether its Ready condition is true; None if unknown.
+        terminating: Whether the pod has a deletion timestamp.
+        labels: The pod's labels, which determine the PodDisruptionBudgets that select it. None if they are unknown.
+        phase: `status.phase`, or an empty string if it is unknown. PodDisruptionBudgets do not protect pods that are
+            pending or finished.
+        ready: Whether the pod's Ready condition is true. None if that is unknown.
 
     Raises:
-        ValueError: No namespace can have this name. The server would answer 404, which reads like "the pod is gone".
-        TypeError: The namespace is not a text.
+        ValueError: `namespace` is not a valid namespace name. The API server would respond with a 404, which could
+            be mistaken for a deleted pod.
+        TypeError: `namespace` is not a string.
     """
 
     name: str
@@ -75,10 +79,11 @@ class PodRef:
 
     @classmethod
     def of(cls, pod: PodLike, /) -> Self:
-        """Make a reference from an informer's object, a client's `V1Pod` or a dict.
+        """Create a reference from an informer's object, a client's `V1Pod` or a dict. A `PodRef` is returned unchanged.
 
         Raises:
-            ValueError: It is not a pod, or has no name, namespace or uid. Without a uid the wrong pod could be evicted.
+            ValueError: The object is not a pod, or has no name, namespace or uid. The uid is required so that a new
+                pod with the same name is never evicted by mistake.
         """
         if isinstance(pod, cls):
             return pod
@@ -105,26 +110,28 @@ class PodRef:
 
     @property
     def key(self) -> str:
-        """`namespace/name`."""
+        """The pod's key in the form `namespace/name`."""
         return f"{self.namespace}/{self.name}"
 
 
 def pods_to_evict(
     pods: Iterable[PodLike], /, *, force: bool = False, delete_emptydir_data: bool = False
 ) -> list[PodRef]:
-    """Return the pods of a node that `kubectl drain --ignore-daemonsets` would evict.
+    """Select the pods of a node that `kubectl drain --ignore-daemonsets` would evict.
 
-    Pods of DaemonSets would be back at once, and static pods cannot be evicted: both are left out. Pods that a drain would
-    lose for good are refused, with all the others, as kubectl does.
+    DaemonSet pods are skipped because they would be recreated immediately, and static pods are skipped because they
+    cannot be evicted. As in kubectl, if evicting any pod would lose the pod or its data permanently, the call fails
+    for the whole node unless an argument allows that loss.
 
     Args:
-        pods: The pods that run on the node, whole, as an informer or a client returns them.
-        force: Also evict pods without a controller. Nothing creates them again.
-        delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
+        pods: The complete pod objects of the node, as an informer or a client returns them.
+        force: Also select unmanaged pods, which no controller will recreate.
+        delete_emptydir_data: Also select pods with an emptyDir volume, whose data will be lost.
 
     Raises:
-        ValueError: A pod has no controller or has an emptyDir volume, and the argument that allows it is not set.
-        TypeError: A pod is a `PodRef`, which does not know its controller.
+        ValueError: A pod is unmanaged and `force` is not set, or has an emptyDir volume and `delete_emptydir_data`
+            is not set.
+        TypeError: A pod is a `PodRef`, which lacks the owner references that this function needs.
     """
     chosen: list[PodRef] = []
     lost: dict[str, list[str]] = {}
@@ -143,19 +150,22 @@ def pods_to_evict(
 
 
 def stays(pod: PodLike) -> bool:
-    """Return whether no drain evicts the pod: it is static, or a running one of a DaemonSet."""
+    """Return whether every drain skips the pod, because it is a static pod or an unfinished DaemonSet pod."""
     if "kubernetes.io/config.mirror" in (read(pod, "metadata", "annotations") or {}):
         return True
     return is_daemon(pod)
 
 
 def is_daemon(pod: PodLike) -> bool:
-    """Return whether it is a pod of a DaemonSet that has not finished."""
+    """Return whether the pod belongs to a DaemonSet and has not finished."""
     return _controller(pod) == "DaemonSet" and not _finished(pod)
 
 
 def losses(pod: PodLike, *, force: bool, delete_emptydir_data: bool) -> Iterator[tuple[str, str]]:
-    """Yield each reason why an eviction would lose something for good, with the argument that accepts the loss."""
+    """Yield each way in which evicting the pod would cause a permanent loss that the arguments do not allow.
+
+    Each item is a description and the name of the argument that would allow the loss.
+    """
     if _finished(pod):
         return
     if not force and _controller(pod) is None:
@@ -169,7 +179,7 @@ def _finished(pod: PodLike) -> bool:
 
 
 def _controller(pod: PodLike) -> str | None:
-    """The kind of what creates the pod again."""
+    """Return the kind of the pod's controlling owner, or None if the pod is unmanaged."""
     for owner in read(pod, "metadata", "ownerReferences") or ():
         if read(owner, "controller"):
             return str(read(owner, "kind"))
@@ -196,13 +206,13 @@ def _labels(pod: Any) -> Mapping[str, str] | None:
     return found if isinstance(found, Mapping) else {}
 
 
-# ---------------------------------------------------------------- any object, in any form
+# ---------------------------------------------------------------- reading fields of dicts, models and cached objects
 
 
 def read(holder: Any, *path: str) -> Any:
-    """Return the value at a path of camelCase names, or None where it is absent.
+    """Return the value at a path of camelCase field names, or None if a field on the path is missing.
 
-    Reads dicts, client models, which spell the names in snake_case, and an informer's objects.
+    `holder` may be a dict, an informer's object, or a client's model, whose attributes are in snake_case.
     """
     for name in path:
         holder = _step(holder, name)
@@ -212,15 +222,19 @@ def read(holder: Any, *path: str) -> Any:
 
 
 def identity(holder: Any) -> tuple[str, str, str]:
-    """Return namespace, name and uid, empty where absent: from `metadata`, or from an informer's object itself."""
+    """Return an object's namespace, name and uid, with an empty string for each that is missing.
+
+    Each value is read from `metadata`, or else from an attribute of the object itself.
+    """
     return tuple(
         _text(read(holder, "metadata", name)) or _text(read(holder, name)) for name in ("namespace", "name", "uid")
-    )  # type: ignore[return-value]  # three names, three texts
+    )  # type: ignore[return-value]  # always three strings
 
 
 def _step(holder: Any, name: str) -> Any:
     snake = _CAMEL.sub("_", name).lower()
-    if isinstance(holder, Mapping) and not hasattr(holder, "metadata"):  # an informer's object has it decoded already
+    # An informer's object is a Mapping too, but its attributes are tried first because they are already decoded.
+    if isinstance(holder, Mapping) and not hasattr(holder, "metadata"):
         return holder.get(name, holder.get(snake))
     for attribute in (name, snake):
         if (value := getattr(holder, attribute, None)) is not None and not callable(value):

@@ -1,6 +1,7 @@
-"""Tell why the server refused an eviction, whatever it answered.
+"""Classify why the API server rejected an eviction.
 
-A 429 of a server that is busy, and one about a disruption budget:
+The status code is not enough. In this example, the first 429 comes from an overloaded server, and the second from a
+PodDisruptionBudget:
 
 >>> from eviction import classify_refusal
 >>> class ApiException(Exception):
@@ -26,34 +27,34 @@ from eviction.decide.status import Answer, read_exception
 
 
 class RefusalKind(enum.StrEnum):
-    """The reason why an eviction did not happen. Each kind needs its own handling."""
+    """The reason why the API server rejected an eviction, or why its result is unknown."""
 
     BUDGET = "budget"
-    """A PodDisruptionBudget has no headroom. The ordinary case."""
+    """A PodDisruptionBudget (PDB) currently allows no disruption. This is the most common case."""
     BUDGET_NOT_OBSERVED = "budget-not-observed"
-    """The disruption controller has not caught up with the budget's last change."""
+    """The disruption controller has not yet processed the latest change of the PDB."""
     BUDGET_SYNC_FAILED = "budget-sync-failed"
-    """The disruption controller cannot compute the budget: an administrator has to look."""
+    """The disruption controller cannot compute the PDB's status. An administrator needs to investigate."""
     SEVERAL_BUDGETS = "several-budgets"
-    """Two budgets select the pod, which the endpoint does not support. Only a change of configuration helps."""
+    """More than one PDB selects the pod, which the Eviction API does not support. The PDBs need to be changed."""
     OVERLOADED = "overloaded"
-    """The server asks all clients to wait. Says nothing about the pod: do not report a blocked drain."""
+    """The API server is overloaded. This says nothing about the pod, so do not report the drain as blocked."""
     WEBHOOK_WAIT = "webhook-wait"
-    """An admission webhook holds the pod back, often while it moves the pod elsewhere (KubeVirt)."""
+    """An admission webhook denied the eviction, often while it migrates the workload elsewhere, as KubeVirt does."""
     TRANSIENT = "transient"
-    """No usable answer: a broken connection, a timeout, a 5xx. The pod may or may not be on its way out."""
+    """The connection broke, the request timed out or the server returned a 5xx. The pod may have been evicted."""
     GONE = "gone"
-    """The pod or its namespace does not exist any more."""
+    """The pod or its namespace no longer exists."""
     REPLACED = "replaced"
-    """Another pod has that name now."""
+    """The pod was deleted, and a new pod has the same name."""
     CONFLICT = "conflict"
-    """Another client changed the pod at the same moment."""
+    """Another client modified the pod concurrently."""
     NAMESPACE_TERMINATING = "namespace-terminating"
-    """The namespace is being deleted, and the pod with it."""
+    """The pod's namespace is being deleted, which will delete the pod too."""
     FORBIDDEN = "forbidden"
-    """Not allowed: RBAC, credentials, or a budget whose status the server refuses to work with."""
+    """RBAC permissions are missing, the credentials were rejected, or the PDB has a status that the server rejects."""
     INVALID = "invalid"
-    """The server does not understand the request, or there is nothing at this address."""
+    """The API server considers the request malformed, or does not serve its URL."""
 
 
 _OVER = frozenset({RefusalKind.GONE, RefusalKind.REPLACED})
@@ -67,19 +68,19 @@ BUDGET_KINDS: Final = frozenset(
     }
 )
 UNANSWERED: Final = frozenset({RefusalKind.TRANSIENT, RefusalKind.OVERLOADED})
-"""The request may have reached no webhook and no budget."""
+"""The kinds after which it is unknown whether admission webhooks and PDBs were consulted about the eviction."""
 
 
 @frozen
 class Refusal:
-    """One refused eviction.
+    """The API server's rejection of one eviction.
 
     Attributes:
-        kind: Why it was refused.
-        message: The server's text, in one line, shortened.
-        budget: Name of the PodDisruptionBudget, where the server named one.
-        retry_after: Seconds the server asked to wait, at most 300; None when it did not.
-        status: The HTTP status; None when there was no answer.
+        kind: Why the eviction was rejected.
+        message: The server's message, shortened and on one line.
+        budget: The name of the PodDisruptionBudget, if the server named one.
+        retry_after: How many seconds the server asked the client to wait, capped at 300. None if it did not ask.
+        status: The HTTP status code. None if there was no response.
     """
 
     kind: RefusalKind
@@ -90,25 +91,27 @@ class Refusal:
 
     @property
     def blocks(self) -> bool:
-        """False if there is nothing left to evict, because the pod is gone or replaced."""
+        """Whether the pod still needs to be evicted. This is False if the pod was deleted or replaced."""
         return self.kind not in _OVER
 
 
 def classify_refusal(exc: BaseException, /) -> Refusal:
-    """Return the refusal behind an exception of a Kubernetes client. Never raises itself.
+    """Convert the exception that a Kubernetes client raised for an eviction into a `Refusal`. This never raises.
 
-    Made for kubernetes-asyncio's `ApiException`. Exceptions of other clients work if they carry a status, a body and headers
-    under any of the usual names. So does what is raised instead: a `UnicodeDecodeError` (kubernetes-asyncio decodes error
-    bodies as strict UTF-8), a timeout, a broken connection.
+    The kind is chosen from the HTTP status and `details.causes`. The server's message is used only where those are
+    ambiguous. `pkg/registry/core/pod/storage/eviction.go` in kubernetes/kubernetes produces these responses, and
+    kubernetes#106286 describes why they are hard to tell apart.
 
-    Decides by the status and `details.causes`, and by the server's English text only where there is nothing else. See
-    `pkg/registry/core/pod/storage/eviction.go` in kubernetes/kubernetes for the answers, and kubernetes#106286 for how hard
-    they are to tell apart.
+    Args:
+        exc: An `ApiException` of kubernetes-asyncio, or another client's exception that has a status, a body and
+            headers under the usual attribute names. Timeouts and connection errors are accepted too, and so is the
+            `UnicodeDecodeError` that kubernetes-asyncio raises for an error body that is not valid UTF-8.
     """
     return classify(read_exception(exc))
 
 
-# The server's own texts, where neither status nor causes help. They may change, so a text that is not found leads to a safe kind.
+# Messages of the API server, for cases that the status code and causes do not distinguish. Kubernetes may reword them,
+# so a message that matches none of them must fall back to a kind that is safe to retry.
 _NOT_OBSERVED: Final = re.compile(r"still being processed", re.IGNORECASE)
 _SYNC_FAILED: Final = re.compile(r"failed sync", re.IGNORECASE)
 _SEVERAL: Final = re.compile(r"more than one PodDisruptionBudget", re.IGNORECASE)
@@ -117,13 +120,14 @@ _STORAGE: Final = re.compile(r"storage is \(re\)initializing", re.IGNORECASE)
 _WEBHOOK: Final = re.compile(r"admission webhook .*denied the request", re.IGNORECASE | re.DOTALL)
 _OTHER_UID: Final = re.compile(r"\buid\b.*precondition|precondition.*\buid\b", re.IGNORECASE | re.DOTALL)
 _TERMINATING: Final = re.compile(r"namespace .*(is being terminated|terminating)", re.IGNORECASE | re.DOTALL)
-# 2,000 evictions that the disruption controller has not confirmed yet. It drops each of them within two minutes.
+# The API server rejects evictions while a PDB lists 2,000 evicted pods that the disruption controller has not yet
+# confirmed. This is temporary, because the controller drops each entry within two minutes.
 _BACKLOG: Final = re.compile(r'(?:"([^"]+)" is forbidden: )?DisruptedPods map too big')
 _BUDGET_NAME: Final = re.compile(r"disruption budget (\S+)")
 
 
 def classify(answer: Answer) -> Refusal:
-    """Return the refusal that an answer contains. Never raises."""
+    """Convert a parsed error response into a `Refusal`. This never raises."""
     budget = None
     if cause := answer.causes.get("DisruptionBudget"):
         named = _BUDGET_NAME.search(cause)
@@ -135,17 +139,19 @@ def classify(answer: Answer) -> Refusal:
 
 def _kind(answer: Answer) -> RefusalKind:
     if not answer.causes and _WEBHOOK.search(answer.message):
-        return RefusalKind.WEBHOOK_WAIT  # a webhook picks its own code; 400 when it picks none
+        # The status code is no help, because a webhook chooses its own. The default is 400.
+        return RefusalKind.WEBHOOK_WAIT
     match answer.status:
         case 429:
             return _too_many_requests(answer)
         case 503:
             return RefusalKind.OVERLOADED
-        case 500 if _SEVERAL.search(answer.message):  # a bare Status: no reason, no details
+        case 500 if _SEVERAL.search(answer.message):  # This response has neither a reason nor details.
             return RefusalKind.SEVERAL_BUDGETS
-        case 404 if answer.details_kind == "poddisruptionbudgets":  # deleted while the server was about to update it
+        # The PDB was deleted just before the server tried to update it.
+        case 404 if answer.details_kind == "poddisruptionbudgets":
             return RefusalKind.TRANSIENT
-        case 404:  # also of a wrong path or a missing API, and a drain must never finish because of one
+        case 404:  # A wrong URL or a missing API also gives a 404, and a drain must not mistake that for a deleted pod.
             return RefusalKind.GONE if answer.details_kind in ("pods", "namespaces") else RefusalKind.INVALID
         case 409:
             return RefusalKind.REPLACED if _OTHER_UID.search(answer.message) else RefusalKind.CONFLICT
@@ -167,20 +173,21 @@ def _too_many_requests(answer: Answer) -> RefusalKind:
         text = f"{answer.message} {cause}"
         if _SYNC_FAILED.search(text):
             return RefusalKind.BUDGET_SYNC_FAILED
-        # 1.20 sends "not observed" without any Retry-After: only the text tells.
+        # Kubernetes 1.20 sends no Retry-After for a PDB that is not yet processed, so the message is checked too.
         return (
             RefusalKind.BUDGET_NOT_OBSERVED
             if answer.retry_in_body or _NOT_OBSERVED.search(text)
             else RefusalKind.BUDGET
         )
     if not answer.is_status or _STORAGE.search(answer.message):
-        return RefusalKind.OVERLOADED  # priority and fairness answers in plain text
+        return RefusalKind.OVERLOADED  # API Priority and Fairness rejects requests in plain text.
     if not answer.causes and _VIOLATES.search(answer.message):
-        return RefusalKind.BUDGET  # servers before causes existed
+        return RefusalKind.BUDGET  # Old API servers do not send `details.causes`.
     return RefusalKind.WEBHOOK_WAIT
 
 
-# The server's own text counts healthy pods and changes with each of them. A condition must not.
+# Fixed descriptions for status conditions. The server's own message contains the number of healthy pods, so using it
+# would rewrite the condition whenever that number changes.
 _REASONS: Final[Mapping[RefusalKind, str]] = {
     RefusalKind.BUDGET: "disruption budget{budget} allows no disruption",
     RefusalKind.BUDGET_NOT_OBSERVED: "disruption budget{budget} is still being processed",
@@ -194,7 +201,7 @@ _REASONS: Final[Mapping[RefusalKind, str]] = {
 
 
 def describe_refusal(refusal: Refusal) -> str:
-    """Return the reason of a refusal in words that stay the same from one attempt to the next."""
+    """Describe a rejection in words that stay the same from one attempt to the next, for use in a status condition."""
     text = _REASONS.get(refusal.kind)
     if text is None:
         return f"{refusal.kind}: {refusal.message}"

@@ -1,4 +1,4 @@
-"""The time of the next pass: none, now, or after some seconds. Of many answers the earliest counts.
+"""`Requeue` says when a controller should run again: never, now, or after a delay. `soonest` picks the earliest.
 
 >>> from eviction.decide.requeue import Requeue, soonest
 >>> soonest(Requeue.after(30), None, Requeue.after(2))
@@ -24,16 +24,19 @@ def _delay(value: float | None) -> float | None:
 
 @frozen(order=False)
 class Requeue:
-    """The time to look at something again: `DONE`, `NOW` or `after(seconds)`.
+    """When to reconcile again: `Requeue.DONE` (no requeue), `Requeue.NOW` or `Requeue.after(seconds)`.
 
-    controller-runtime writes "not at all" and "now" both as zero, so a computed delay that reached zero loses its wake-up
-    (metal3-io/baremetal-operator#3617). Here zero always means now, and None means not at all.
+    This corresponds to controller-runtime's `RequeueAfter`, with one difference. There, zero means "do not requeue",
+    so a computed delay that reaches zero loses its requeue (metal3-io/baremetal-operator#3617). Here, zero always
+    means "now", and None means "do not requeue".
 
     Attributes:
-        delay: Seconds until the next pass. 0.0 is now, None is not at all.
-        deadline_in: Seconds until the nearest deadline that `Deadline.clamp` shortened this to. Not part of equality.
-        overdue: Seconds since the latest such deadline that has passed. `PassResults` needs both, so that its floor
-            never delays the pass that notices a deadline. Not part of equality.
+        delay: Seconds until the next reconcile. 0.0 means now, and None means no requeue.
+        deadline_in: Seconds until the nearest deadline that `Deadline.clamp` applied to this requeue, if there is
+            one. It is ignored in comparisons.
+        overdue: Seconds since the most recent such deadline expired, if one has. It is ignored in comparisons.
+            `PassResults` uses `deadline_in` and `overdue` so that its `floor` never delays the first pass after a
+            deadline.
     """
 
     delay: float | None = field(converter=_delay)
@@ -45,23 +48,26 @@ class Requeue:
 
     @classmethod
     def after(cls, delay: float | timedelta, /) -> Requeue:
-        """Look again after this many seconds. Zero or less is `NOW`, never `DONE`.
+        """Return a requeue after `delay`, given in seconds or as a timedelta. Zero or less gives `NOW`, never `DONE`.
 
         Raises:
-            ValueError: The delay is NaN, infinite, text or a bool. For "never", use `DONE`.
+            ValueError: The delay is NaN, infinite, a string or a bool. To ask for no requeue, use `Requeue.DONE`.
         """
         wanted = seconds(delay, "the delay of Requeue.after")
         return cls(wanted) if wanted > 0 else cls.NOW
 
     @classmethod
     def from_result(cls, *, requeue_after: float, requeue: bool = False) -> Requeue:
-        """Convert controller-runtime's `Result{Requeue, RequeueAfter}`, where a zero `RequeueAfter` means none.
+        """Convert controller-runtime's `Result{Requeue, RequeueAfter}` to a `Requeue`.
 
-        A positive `requeue_after` wins over `requeue`, as it does there. A negative one is `NOW`: it is always a computed
-        delay that has passed. controller-runtime drops it.
+        Args:
+            requeue_after: The delay in seconds. As in controller-runtime, zero means that no delay is set, and a
+                positive delay takes precedence over `requeue`. A negative delay gives `NOW`, because it is always a
+                computed time that has already passed; controller-runtime would drop it.
+            requeue: Whether to requeue immediately if `requeue_after` is zero.
 
         Raises:
-            ValueError: As `after`.
+            ValueError: `requeue_after` is NaN, infinite, a string or a bool.
         """
         wanted = seconds(requeue_after, "requeue_after")
         if wanted == 0:
@@ -74,12 +80,13 @@ Requeue.NOW = Requeue(0.0)
 
 
 def soonest(*items: Requeue | None) -> Requeue:
-    """Return the earliest of several answers, whatever their order; None and `DONE` do not count.
+    """Return the earliest of several requeues, ignoring None and `DONE`. Return `DONE` if nothing else is given.
 
-    For answers of one moment. Over a pass that takes time, use `PassResults`: its delays get shorter while the pass runs.
+    Use this for requeues that were computed at the same moment. If they are collected during a pass that takes time,
+    use `PassResults`, which subtracts the time that has elapsed since each was reported.
 
     Raises:
-        TypeError: An item is neither a Requeue nor None.
+        TypeError: An item is neither a `Requeue` nor None.
     """
     given = [item for item in items if item is not None]
     for item in given:

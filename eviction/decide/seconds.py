@@ -1,4 +1,4 @@
-"""Check durations that callers pass: a finite number of seconds, or a timedelta."""
+"""Validate duration arguments, which may be a finite number of seconds or a timedelta."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from typing import Any
 
 
 def seconds(value: Any, what: str) -> float:
-    """Return a duration in seconds.
+    """Convert a duration to seconds. `what` names the argument in the error message.
 
     Raises:
-        ValueError: Neither a finite number nor a timedelta. `True` is refused too: it would become a delay of one second.
+        ValueError: The value is neither a finite number nor a timedelta. Booleans are rejected too, because `True`
+            would silently mean one second.
     """
     if isinstance(value, timedelta):
         return value.total_seconds()
@@ -28,10 +29,10 @@ def _finite(value: float) -> bool:
 
 
 def at_least(limit: float, value: Any, what: str) -> float:
-    """Return a duration in seconds that is not below the limit.
+    """Convert a duration to seconds, and check that it is not below `limit`.
 
     Raises:
-        ValueError: As `seconds`, or too small.
+        ValueError: The value is neither a finite number nor a timedelta, or it is below `limit`.
     """
     number = seconds(value, what)
     if number < limit:

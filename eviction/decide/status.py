@@ -1,4 +1,7 @@
-"""Read the server's answer to an eviction: status, `Status` body and Retry-After, from raw parts or any client's exception."""
+"""Parse the API server's response to an eviction: the status code, the `Status` body and the Retry-After header.
+
+`read_response` takes the raw parts of a response. `read_exception` extracts them from any client's exception.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from typing import Any, Final
 from attrs import field, frozen
 
 MAX_RETRY_AFTER: Final = 300.0
-"""Seconds. A proxy's "come back in a week" must not stop a drain for a week."""
+"""The cap on Retry-After in seconds, so that a proxy that asks for a week cannot stall a drain for a week."""
 
 MAX_MESSAGE: Final = 1024
 MAX_BODY: Final = 1 << 20
@@ -20,28 +23,28 @@ MAX_BODY: Final = 1 << 20
 
 @frozen
 class Answer:
-    """The usable parts of an HTTP answer. Whatever makes no sense is left out."""
+    """The parts of an HTTP response that are needed to classify it. A malformed part keeps its default value."""
 
     status: int | None = None
     message: str = ""
     is_status: bool = False
-    """The body was a JSON object. Overload is answered in plain text."""
+    """Whether the body was a JSON object. An overloaded API server responds in plain text instead."""
     causes: Mapping[str, str] = field(factory=dict)
-    """`details.causes`: reason to message."""
+    """The message of each entry in `details.causes`, by its reason."""
     details_kind: str = ""
     retry_after: float | None = None
     retry_in_body: bool = False
-    """`details.retryAfterSeconds` is positive: the API server asks to wait, not a proxy."""
+    """Whether `details.retryAfterSeconds` is positive, which shows that the API server, not a proxy, asked to wait."""
 
 
 def read_response(status: int, headers: Any, body: Any, fallback: str = "") -> Answer:
-    """Read an HTTP response. Never raises.
+    """Parse an HTTP response. This never raises.
 
     Args:
-        status: The HTTP status.
-        headers: Any mapping, or pairs, or None.
-        body: bytes, str, a decoded object, or None.
-        fallback: The message when the body has none.
+        status: The HTTP status code.
+        headers: A mapping, an iterable of pairs, or None.
+        body: Bytes, a string, an already decoded object, or None.
+        fallback: The message to use if the body contains none.
     """
     text, tree = _decode(body)
     is_status = tree is not None
@@ -73,8 +76,9 @@ def read_response(status: int, headers: Any, body: Any, fallback: str = "") -> A
 
 
 def read_exception(exc: BaseException) -> Answer:
-    """Read the response behind a client's exception. Never raises itself."""
-    # kubernetes-asyncio loses the ApiException while it decodes its body; Python keeps it as the context.
+    """Parse the HTTP response that a client's exception carries. This never raises."""
+    # If an error body is not valid UTF-8, kubernetes-asyncio raises a UnicodeDecodeError while it handles its own
+    # ApiException. The original exception is then available as `__context__`.
     source = exc
     if isinstance(exc, UnicodeDecodeError) and _status(exc.__context__) is not None:
         assert exc.__context__ is not None
@@ -104,7 +108,7 @@ def _status(exc: BaseException | None) -> int | None:
 
 
 def _status_model(exc: BaseException) -> Any:
-    """Return the decoded Status that lightkube and kr8s keep where other clients keep the number."""
+    """Return `exc.status` if it is a decoded Status object, as in lightkube and kr8s, rather than a status code."""
     model = _get(exc, "status")
     return model if model is not None and _integer(model) is None and not isinstance(model, (str, bytes)) else None
 
@@ -118,14 +122,17 @@ def _first(one: Any, names: tuple[str, ...], other: Any, others: tuple[str, ...]
 
 
 def _decode(body: Any) -> tuple[str, Any]:
-    """Return the body as text and, if it is a JSON object, as a tree. A client's model is a tree already."""
+    """Return the body as a string and, if it is a JSON object, also in decoded form.
+
+    A body that the client has already decoded is returned as it is, with an empty string.
+    """
     if body is None:
         return "", None
     if isinstance(body, (bytes, bytearray, memoryview)):
         body = bytes(body[:MAX_BODY]).decode("utf-8", errors="replace")
     if not isinstance(body, str):
         return ("", None) if isinstance(body, (int, float, list, tuple)) else ("", body)
-    # ValueError: not JSON, or a number of absurd length. RecursionError: absurd nesting.
+    # `json.loads` raises ValueError for invalid JSON or a huge number, and RecursionError for very deep nesting.
     tree = _quietly(lambda: json.loads(body))
     return body, tree if isinstance(tree, dict) else None
 
@@ -143,7 +150,8 @@ def _retry_header(headers: Any) -> float | None:
     date = _timestamp(value)
     if date is None:
         return None
-    # Compared with the answer's own date, if it has one, since the two clocks may differ.
+    # Measure the delay from the response's Date header if there is one, because the server's clock may differ from
+    # ours.
     sent = _timestamp(found.get("date", ""))
     return _capped(date - (time.time() if sent is None else sent))
 
@@ -162,7 +170,7 @@ def _integer(value: Any) -> int | None:
     if isinstance(value, float) and not math.isfinite(value):
         return None
     number = _quietly(lambda: int(value))
-    # int subclasses such as http.HTTPStatus come out plain
+    # Convert subclasses of int, such as http.HTTPStatus, to a plain int.
     return None if number is None else int(number)
 
 
@@ -187,15 +195,15 @@ def _text(value: Any) -> str:
 
 
 def _one_line(text: str) -> str:
-    """Make a text fit for a log line: one short line without control characters and lone surrogates."""
+    """Make a string safe to log: shorten it to one line, and replace control characters and lone surrogates."""
     plain = text[: MAX_MESSAGE * 4].encode("utf-8", errors="replace").decode("utf-8")
     line = " ".join("".join(char if char.isprintable() else " " for char in plain).split())
     return line if len(line) <= MAX_MESSAGE else line[: MAX_MESSAGE - 1] + "…"
 
 
 def _quietly(read: Callable[[], Any]) -> Any:
-    """Return None if reading fails: a foreign property, mapping or `__str__` may do anything."""
+    """Call `read`, and return None if it raises. Properties and methods of other libraries' objects can raise anything."""
     try:
         return read()
-    except Exception:  # noqa: BLE001 - a classifier that raises would hide the refusal it was asked about
+    except Exception:  # noqa: BLE001 - an exception here would hide the rejection that is being classified
         return None

@@ -1,6 +1,9 @@
-"""Decide how often evictions of a node are tried: after a refusal, once per interval, however often the controller runs.
+"""Limit how often a node's evictions are retried after a rejection, however often the controller runs.
 
-The node is refused, and the passes that follow know it without asking the server:
+1. The caller asks `EvictionThrottle.acquire` for a key, usually a node's name. It gets a `Permit`, or a `Denied`
+   that says how long to wait.
+2. With a permit, the caller sends the evictions, and reports the result with `Permit.succeeded` or `Permit.refused`.
+3. After a rejection, `BackoffPolicy` chooses a delay, and `acquire` denies the key until that delay is over.
 
 >>> from eviction import EvictionThrottle, Refusal, RefusalKind
 >>> now = 0.0
@@ -39,12 +42,14 @@ from eviction.decide.seconds import at_least
 __all__ = ["Denied", "EvictionThrottle", "Permit"]
 
 RESERVATION: Final = 120.0
-"""Seconds after which a permit that was never answered no longer counts as in flight."""
+"""The number of seconds after which a permit whose result was never reported no longer counts as in flight."""
 
-# Event loops fire timers up to their clock's resolution early, and a wake-up must not miss its moment by that.
+# An event loop can fire a timer early by up to its clock's resolution. Treat a delay that is this close to its end as
+# over, so that a caller who waited for exactly `retry_in` is not denied again.
 _TICK: Final = 1e-6
 
-# With the throttle off, a refused key is tried again after this many seconds: "now" would be a busy loop.
+# With the throttle turned off (`interval=0`), a rejected key is requeued after this many seconds. An immediate requeue
+# would cause a hot loop.
 _UNTHROTTLED: Final = 1.0
 
 _TWICE: Final = (1, 2)
@@ -54,15 +59,19 @@ Reason: TypeAlias = Literal["interval", "in flight", "retry-after", "overload"]
 
 @frozen
 class Denied:
-    """The key must wait. Always false, so that `if permit:` works; test what `peek` returns with `is not None`.
+    """The throttle's response when a key has to wait before its evictions are tried again.
+
+    A `Denied` is always falsy, so that `if permit:` works on the result of `acquire`. For the same reason, test the
+    result of `peek` with `is not None`.
 
     Attributes:
-        key: The key that was asked for.
-        reason: "interval" (refused a short while ago), "in flight" (another caller is trying it), "retry-after" (the server
-            named a time), "overload" (the server is overloaded, and every key waits).
-        retry_in: Seconds until it makes sense to ask again.
-        refusal: The last refusal of the key, so that a status condition does not change between two attempts.
-        blocked_for: Seconds since the first of the refusals in a row.
+        key: The key that was requested.
+        reason: Why the key has to wait. "interval": its last attempt was rejected recently. "in flight": another
+            caller holds a permit for it. "retry-after": the API server asked for this delay. "overload": the API
+            server is overloaded, so every key waits.
+        retry_in: Seconds until the key should be requested again.
+        refusal: The key's most recent rejection. Use it to keep a status condition stable between two attempts.
+        blocked_for: Seconds since the first of the key's consecutive rejections.
     """
 
     key: Hashable
@@ -76,17 +85,21 @@ class Denied:
 
     @property
     def requeue(self) -> Requeue:
-        """The time to ask again."""
+        """`retry_in` as a `Requeue`."""
         return Requeue.after(self.retry_in)
 
 
-@define(eq=False, repr=False, weakref_slot=False)  # frozen would triple the cost of acquire; nothing public can be set
+# Not frozen, because that would triple the cost of `acquire`. There is no public attribute to set anyway.
+@define(eq=False, repr=False, weakref_slot=False)
 class Permit:
-    """The permission to try the evictions of one key now. Always true.
+    """Permission to try the evictions of one key now. A `Permit` is always truthy.
 
-    Use it as a context manager around the evictions of the whole node. One refusal is enough to make the key wait, whatever
-    else is reported. Leaving the block by an exception, or without an answer, also makes it wait: it was an attempt. A permit
-    that is answered after its reservation expired, and after another was given out, changes nothing.
+    Use it as a context manager around all evictions of the node, and report the result with `succeeded` or
+    `refused`. A single rejection makes the key wait, even if other evictions succeeded. The key also waits if the
+    block raises an exception or ends without a report, because that still counts as an attempt.
+
+    A permit expires after 120 seconds, or after the throttle's interval if that is longer. Once the throttle has
+    issued a newer permit for the key, reports on the expired permit no longer affect that key.
     """
 
     _entry: _Entry
@@ -95,13 +108,16 @@ class Permit:
 
     @property
     def key(self) -> Hashable:
-        """The key that was asked for."""
+        """The key that this permit was issued for."""
         return self._entry.key
 
     @property
     def requeue(self) -> Requeue:
-        """The time to try the key again: `DONE` after a success, else the end of its wait. Read it after the `with` block."""
-        return self._throttle._requeue(self._entry)  # noqa: SLF001 - one idea in two classes
+        """When to try the key again: `Requeue.DONE` after a success, or else when its delay ends.
+
+        Read this after the `with` block.
+        """
+        return self._throttle._requeue(self._entry)  # noqa: SLF001 - Permit is a handle on its throttle
 
     def __repr__(self) -> str:
         return f"Permit(key={self.key!r})"
@@ -116,17 +132,22 @@ class Permit:
         self._throttle._left(self._entry, failed=et is not None)  # noqa: SLF001
 
     def succeeded(self) -> None:
-        """Report that nothing was refused. Without effect if this permit reported a refusal before."""
+        """Report that no eviction was rejected. This has no effect on the key if `refused` was already called."""
         self._throttle._succeeded(self._entry, self._started)  # noqa: SLF001
 
     def refused(self, refusal: Refusal, /) -> None:
-        """Report that one eviction was refused. Of several the longest wait counts, and the last one is remembered.
+        """Report that an eviction was rejected, which makes the key wait.
 
-        A refusal that only a person can end does not slow down one that only needs time. "Gone" and "replaced" count as
-        success.
+        If you report several rejections, the longest delay applies, and `Denied.refusal` shows the last one. As an
+        exception, a rejection that needs a person to intervene is ignored if a temporary rejection is reported too,
+        so that its long delay does not hold back the other pods. `RefusalKind.GONE` and `RefusalKind.REPLACED` count
+        as success, because the pod no longer exists.
+
+        Args:
+            refusal: The rejection. `classify_refusal` creates one from a client's exception.
 
         Raises:
-            TypeError: Not a Refusal. `classify_refusal` makes one from an exception.
+            TypeError: `refusal` is not a `Refusal`.
         """
         if not isinstance(refusal, Refusal):
             raise TypeError(f"Permit.refused takes a Refusal, not {refusal!r}; see classify_refusal")
@@ -134,27 +155,33 @@ class Permit:
 
 
 class EvictionThrottle:
-    """Decides whether the evictions of a key may be tried now. Never blocks or sleeps; tasks and threads can share it.
+    """Limits how often the evictions of a node are retried after a rejection.
 
-    The key is any hashable. Ask once per node and pass, not once per pod, or the first pod would lock out the others. With
-    `(name, uid)` as the key, a node that was recreated under its old name starts afresh.
+    The throttle never sleeps and does no I/O. Tasks and threads can share one instance.
 
-    The state is in memory on purpose. Losing it, in a restart or to a new leader, costs one immediate attempt per blocked
-    node. Keeping it in an annotation would cost one write per blocked node and interval, on the API server that is to be
-    spared; it would need clocks that agree between replicas, and it would outlive what it describes. Only the start of a drain
-    changes what happens, and that belongs in the API object: see `Deadline`.
+    A key is any hashable value, usually the name of a node. Call `acquire` once per node and pass, not once per pod,
+    because the first pod's rejection would otherwise lock out the other pods. With `(name, uid)` as the key, a node
+    that is recreated under the same name starts without a delay.
 
-    Keys that are no longer asked for disappear by themselves some time after their wait. `prune` forgets them at once.
+    The state is deliberately kept in memory. Losing it in a restart or a leader change costs only one immediate
+    attempt per blocked node. Storing it in an annotation would cost one write per blocked node and interval, on the
+    very API server that the throttle protects. It would also depend on the replicas' clocks agreeing, and could
+    outlive the drain. Only the start time of a drain needs to be persisted; see `Deadline`.
+
+    A key that is no longer requested is dropped some time after its delay ends. `prune` drops such keys immediately.
 
     Args:
-        interval: Seconds between a refusal and the next attempt. 0 turns the throttle off. The default is not 0, because such
-            defaults have made whole fleets of controllers retry without pause (kubernetes#133461, kubermatic/kubeone#4105).
-        factor: Growth of the interval with each refused attempt in a row, 1 to 100. By default it does not grow: growth makes
-            a drain resume later (NVIDIA/NVSentinel#1847).
-        max_interval: Seconds at which the growth stops; also the wait after a refusal that only a person can end.
-        jitter: Random part added to the interval, as a fraction of it.
-        clock: A monotonic clock in seconds. In tests on a virtual-time loop, pass `clock=loop.time`.
-        rng: Random numbers from 0 to 1 for the jitter.
+        interval: Seconds between a rejection and the next attempt. 0 turns the throttle off. The default is not 0,
+            because such defaults have made whole fleets of controllers retry in a hot loop (kubernetes#133461,
+            kubermatic/kubeone#4105).
+        factor: The multiplier for exponential backoff, from 1 to 100, applied after each consecutive rejected
+            attempt. By default the interval is constant, because backoff delays the resumption of a drain
+            (NVIDIA/NVSentinel#1847).
+        max_interval: The cap on exponential backoff, in seconds. It is also the delay after a rejection that needs a
+            person to intervene, such as missing RBAC permissions.
+        jitter: The largest random addition to a delay, as a fraction of that delay.
+        clock: A function that returns monotonic time in seconds. In tests on virtual time, pass `clock=loop.time`.
+        rng: A function that returns a random number from 0 to 1, for the jitter.
 
     Raises:
         ValueError: A number is negative, NaN, infinite, a bool or out of range.
@@ -182,7 +209,8 @@ class EvictionThrottle:
         self._clock = clock
         self._lock = threading.Lock()
         self._entries: dict[Hashable, _Entry] = {}
-        # Holds every entry of the table once, and void ones that were not dropped yet.
+        # `_drop_expired` cycles through this queue. It holds each entry of `_entries` once, and also "void" entries
+        # that have left `_entries` and have not yet reached the front.
         self._queue: deque[_Entry] = deque()
         self._pause = OverloadPause()
         self._marks = 0
@@ -191,23 +219,30 @@ class EvictionThrottle:
 
     @property
     def interval(self) -> float:
-        """Seconds between a refusal and the next attempt, before growth and jitter."""
+        """Seconds between a rejection and the next attempt, before backoff and jitter are applied."""
         return self._policy.interval
 
     def now(self) -> float:
-        """Return the time on the throttle's clock, which never runs backwards."""
+        """Return the current time on the throttle's clock. It never decreases, even if the given `clock` does."""
         with self._lock:
             return self._now()
 
     def acquire(self, key: Hashable, /) -> Permit | Denied:
-        """Ask to try the key now. Of fifty tasks that ask at once, one gets the permit."""
+        """Request permission to try the key's evictions now.
+
+        Returns:
+            A `Permit`, or a `Denied` if the key has to wait. If several callers request the same key at once, only
+            one of them gets the permit, unless the throttle is turned off.
+        """
         with self._lock:
             now = self._now()
             if not self._policy.interval:
-                return Permit(_Entry(key, "in flight", now, now, 0), self, now)  # in no table
+                # The throttle is off, so the entry is not stored.
+                return Permit(_Entry(key, "in flight", now, now, 0), self, now)
             self._drop_expired(now)
             last = self._entries.get(key)
-            # For a new key without an overload, the call would be a tenth of the cost.
+            # A new key cannot be denied unless the server is overloaded. Skipping `_denied` in that case saves a tenth
+            # of the cost of this method.
             if (last is not None or self._pause.until > now) and (denied := self._denied(key, last, now)) is not None:
                 return denied
             entry = _Entry(key, "in flight", now + self._reserved, now, self._marks)
@@ -219,14 +254,22 @@ class EvictionThrottle:
             return Permit(entry, self, now)
 
     def peek(self, key: Hashable, /) -> Denied | None:
-        """Return what `acquire` would deny the key with, or None. Reserves nothing. Test it with `is not None`."""
+        """Return the `Denied` that `acquire` would return for the key, or None if it would grant a permit.
+
+        This does not reserve the key. Test the result with `is not None`, because a `Denied` is falsy.
+        """
         with self._lock:
             return self._denied(key, self._entries.get(key), self._now()) if self._policy.interval else None
 
     def release(self, key: Hashable, /, *, min_gap: float = 1.0) -> None:
-        """Allow the next attempt `min_gap` seconds after the refusal, because the reason to wait is gone.
+        """Shorten the key's delay, because the cause of its rejection is gone, for example after a PDB has changed.
 
-        Changes neither an attempt in flight nor a wait that the server asked for (Retry-After, overload).
+        This affects neither an attempt in flight nor a delay that the API server requested by Retry-After or
+        overload.
+
+        Args:
+            key: The key to release. An unknown key is ignored.
+            min_gap: The minimum number of seconds between the rejection and the next attempt.
 
         Raises:
             ValueError: `min_gap` is negative or not finite.
@@ -235,30 +278,37 @@ class EvictionThrottle:
         with self._lock:
             entry = self._entries.get(key)
             if entry is not None and entry.state == "interval":
-                # Not into the past: the key would look expired, and lose its count of attempts.
+                # Never move `due` into the past. The entry could then be dropped as expired, and lose its count of
+                # attempts.
                 entry.due = min(entry.due, max(entry.since + gap, self._now()))
 
     def forget(self, key: Hashable, /) -> None:
-        """Forget the key, unless an attempt is in flight."""
+        """Drop the key's delay and its count of attempts, unless an attempt for the key is in flight."""
         with self._lock:
             entry = self._entries.get(key)
             if entry is not None and not self._in_flight(entry, self._now()):
                 self._remove(entry)
 
     def mark(self) -> int:
-        """Return a mark for `prune`. Take it before you list the nodes."""
+        """Return a token that stands for the current moment. Take one before you list the nodes, and pass it to
+        `prune`.
+        """
         with self._lock:
             self._marks += 1
             return self._marks - 1
 
     def prune(self, live: Collection[Hashable], /, *, mark: int) -> None:
-        """Forget every key that is not in `live`, except those in flight and those used after the mark.
+        """Drop the state of nodes that no longer exist or are no longer being drained.
 
-        Take the mark, then list, then prune. A node that appeared during the listing is missing from it, but its key was used
-        after the mark. Pass complete listings only.
+        Call `mark`, then list the nodes, then call `prune`. Keys that are in flight or were used after the mark are
+        kept, so a node that appeared while you were listing keeps its state even though the list lacks it.
+
+        Args:
+            live: The keys to keep. This must come from a complete list, because all other keys are dropped.
+            mark: What `mark` returned before the nodes were listed.
 
         Raises:
-            TypeError: `live` is not a collection of keys, but for example the None of a failed listing.
+            TypeError: `live` is not a collection of keys, but for example the None from a failed list call.
         """
         if not isinstance(live, Collection) or isinstance(live, (str, bytes)):
             raise TypeError(f"prune takes a collection of keys, not {live!r}")
@@ -270,13 +320,16 @@ class EvictionThrottle:
                     self._remove(entry)
 
     def snapshot(self) -> Sequence[Denied]:
-        """Return the keys that must wait now, sorted by their text, without those that only an overload holds back."""
+        """Return a `Denied` for each key that currently has to wait, sorted by `str(key)`.
+
+        Keys that wait only because of the pause for an overloaded API server are not included.
+        """
         with self._lock:
             now = self._now()
             denied = [self._waiting(entry, now) for entry in self._entries.values()]
         return sorted((entry for entry in denied if entry is not None), key=lambda entry: str(entry.key))
 
-    # ------------------------------------------------------------------ for Permit
+    # ------------------------------------------------------------------ called by Permit
 
     def _requeue(self, entry: _Entry) -> Requeue:
         if entry.state == "cleared":
@@ -291,7 +344,8 @@ class EvictionThrottle:
             now = self._now()
             self._pause.answered(started=started)
             if entry.state == "in flight":
-                # Kept for a while without denying anything, in case the same permit still reports a refusal.
+                # Keep the entry, because the same permit may still report a rejection. A "cleared" entry denies
+                # nothing.
                 entry.state, entry.due, entry.since, entry.touched = "cleared", now, now, self._marks
                 entry.attempts, entry.refusal, entry.blocked_since = 0, None, None
 
@@ -302,7 +356,7 @@ class EvictionThrottle:
         with self._lock:
             now = self._now()
             overloaded = refusal.kind is RefusalKind.OVERLOADED
-            # A late answer says nothing new about its key, but an overload concerns the server.
+            # Record an overload even if this permit has been superseded, because an overload affects every key.
             if overloaded and self._policy.interval:
                 self._pause.extend(refusal, now=now, started=started)
             elif refusal.kind is not RefusalKind.TRANSIENT:
@@ -314,7 +368,8 @@ class EvictionThrottle:
             elif entry.refusal is not None and needs_human(entry.refusal) is not needs_human(refusal):
                 if needs_human(refusal):
                     return
-                entry.due = now  # a refusal that only needs time takes the place of one that needs a person
+                # A temporary rejection replaces the long delay of an earlier one that needs a person to intervene.
+                entry.due = now
             state: Reason = "overload"
             wait = self._pause.until - now
             if not overloaded:
@@ -331,7 +386,7 @@ class EvictionThrottle:
                 self._arm(entry, now)
                 entry.due = now + self._policy.wait_after_attempts(entry.attempts)
 
-    # ------------------------------------------------------------------ under the lock
+    # ------------------------------------------------------------------ called with the lock held
 
     def _arm(self, entry: _Entry, now: float) -> None:
         entry.state, entry.due, entry.since, entry.touched = "interval", now, now, self._marks
@@ -351,11 +406,13 @@ class EvictionThrottle:
         left = entry.due - now
         if entry.state in ("cleared", "void") or left <= _TICK:
             return None
-        reason = cast("Reason", entry.state)  # the two other states have returned above
+        reason = cast("Reason", entry.state)  # "cleared" and "void" were excluded above.
         if reason == "in flight":
             left = min(left, self._policy.interval)
             if not self._in_flight(entry, now):
-                reason = "interval"  # an attempt without an answer is an attempt, made when the permit was given
+                # The permit's result was never reported. Count it as an attempt that was made when the permit was
+                # issued.
+                reason = "interval"
         blocked_for = 0.0 if entry.blocked_since is None else now - entry.blocked_since
         return Denied(entry.key, reason, left, entry.refusal, blocked_for)
 
@@ -364,7 +421,8 @@ class EvictionThrottle:
         return entry.state == "in flight" and now < entry.since + RESERVATION
 
     def _drop_expired(self, now: float) -> None:
-        # Two checks for each key that may be added keep the table within a small multiple of the keys in use.
+        # Each `acquire` adds at most one entry and checks two for expiry. That keeps the table within a small multiple
+        # of the number of keys in use, without a background task.
         queue = self._queue
         for _ in _TWICE:
             if not queue:
@@ -390,21 +448,24 @@ class EvictionThrottle:
 
 
 class _Entry(Struct, gc=False, eq=False):
-    """One attempt of one key, and what is remembered of the attempts before it. Guarded by the throttle's lock.
+    """The state of a key's latest attempt, including its count of earlier rejections. The throttle's lock guards it.
 
-    Kept out of the cyclic collector's sight: its walks over a large table would be a third of what `acquire` costs. Nothing
-    that an entry refers to refers back. A key that holds its own throttle would keep it alive for ever.
+    `state` starts as "in flight". It then becomes a reason to wait after a rejection, or "cleared" after a success.
+    "cleared" can still become a reason to wait, because a permit may report a rejection after a success. Any state
+    becomes "void" when the entry is removed from the table.
 
-    `state` goes from "in flight" to a reason to wait or to "cleared", from "cleared" to a reason to wait (a permit may report
-    a refusal after its success), and from any state to "void" when the entry leaves the table.
+    `gc=False` hides entries from the cyclic garbage collector, whose scans of a large table would take a third of
+    the time of `acquire`. That is safe because nothing that an entry refers to refers back to it. The exception is a
+    key that refers to its own throttle, which would never be freed.
     """
 
     key: Hashable
     state: Reason | Literal["cleared", "void"]
     due: float
-    since: float  # of this state
-    # The number of marks at that time. A counter of its own would be one more int object for each entry.
+    since: float  # When the entry entered its current state.
+    # The throttle's count of `mark` calls at time `since`, which `prune` compares with its mark. A separate sequence
+    # number would allocate one more int object for each entry.
     touched: int
-    attempts: int = 0  # refused in a row
+    attempts: int = 0  # Consecutive rejected attempts.
     refusal: Refusal | None = None
     blocked_since: float | None = None

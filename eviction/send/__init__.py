@@ -1,1 +1,1 @@
-"""The parts that send: one eviction, and one pass over a node."""
+"""Code that sends eviction requests, for a single pod or for all the given pods of a node."""

@@ -1,4 +1,4 @@
-"""Evict a pod, or run one pass of a drain over a node, through the caller's ApiClient."""
+"""Evict one pod, or try once to evict each given pod of a node, using the caller's ApiClient."""
 
 from __future__ import annotations
 
@@ -24,28 +24,37 @@ if TYPE_CHECKING:
 
 
 class CallsApi(Protocol):
-    """The part of a client that is used: `kubernetes_asyncio.client.ApiClient` or `kubernetes.aio.client.ApiClient`."""
+    """The part of a Kubernetes client that this package uses.
+
+    `kubernetes_asyncio.client.ApiClient` and `kubernetes.aio.client.ApiClient` both implement it.
+    """
 
     async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
-        """Send one request; the aiohttp response comes back as it is."""
+        """Send one request, and return the raw aiohttp response."""
 
 
 class Outcome(enum.StrEnum):
-    """The outcome for one pod in one pass."""
+    """What happened to one pod when its eviction was attempted."""
 
     EVICTED = "evicted"
-    """The server accepted the eviction. The pod ends within its grace period."""
+    """The API server accepted the eviction, and the pod is terminating."""
     GONE = "gone"
-    """The pod does not exist any more. A later pod of the same name is not part of this drain."""
+    """The pod no longer exists. A new pod with the same name is not affected."""
     TERMINATING = "terminating"
-    """The pod was already being deleted. Nothing was sent."""
+    """The pod was already terminating, so no request was sent."""
     REFUSED = "refused"
-    """The pod was not evicted; the refusal says why. After a transient one it is not known."""
+    """The eviction was rejected, and the `Refusal` says why. If its kind is `TRANSIENT`, the result is unknown."""
 
 
 @frozen
 class EvictResult:
-    """The result for one pod. `refusal` is set exactly when the outcome is `REFUSED`."""
+    """The result of trying to evict one pod.
+
+    Attributes:
+        pod: The pod.
+        outcome: What happened to the pod.
+        refusal: The rejection if `outcome` is `Outcome.REFUSED`, and otherwise None.
+    """
 
     pod: PodRef
     outcome: Outcome
@@ -54,14 +63,15 @@ class EvictResult:
 
 @frozen
 class NodeResult:
-    """The result of one pass over a node.
+    """The result of one call of `evict_node`.
 
     Attributes:
         node: The key that was passed for the node.
-        requeue: When to run the next pass over it, already clamped to the deadline. `DONE` if no pod is blocked: the end of a
-            terminating pod is an event of the pod.
-        results: What happened to each pod, sorted by namespace and name. Empty if nothing was tried.
-        denied: Why the node has to wait, if it has to. After the deadline: why it would have to.
+        requeue: When to call `evict_node` for this node again, no later than the deadline. It is `Requeue.DONE` if
+            no pod is blocked and there is no deadline. Watch the pods to learn when evicted ones have terminated.
+        results: The result for each pod, sorted by namespace and name. It is empty if nothing was attempted.
+        denied: The throttle's response if it made the node wait. After the deadline, it shows whether the throttle
+            would have done so.
     """
 
     node: Hashable
@@ -71,12 +81,18 @@ class NodeResult:
 
     @property
     def blocked(self) -> Mapping[PodRef, Refusal]:
-        """The pods that were refused in this pass, and why. See the kind: an overloaded server blocks no drain."""
+        """The pods whose evictions were rejected in this call, each with its `Refusal`.
+
+        Check the kind before you report the drain as blocked: `RefusalKind.OVERLOADED` says nothing about the pod.
+        """
         return MappingProxyType({result.pod: result.refusal for result in self.results if result.refusal is not None})
 
     @property
     def message(self) -> str:
-        """The pods that block the node, as a text for a status condition. It stays the same between two attempts."""
+        """A description of the pods that block the node, for a status condition, or an empty string if there are none.
+
+        While the throttle delays the node, this repeats the message of the last attempt.
+        """
         if self.denied is not None:
             return "" if self.denied.refusal is None else self.denied.refusal.message
         return _describe(self.node, self.blocked)
@@ -87,28 +103,33 @@ async def evict(
     pod: PodLike,
     /,
     *,
-    timeout: float | timedelta = 30.0,  # noqa: ASYNC109 - the client gets it too, and closes the connection
+    timeout: float | timedelta = 30.0,  # noqa: ASYNC109 - also passed to the client, which closes the connection
     dry_run: bool = False,
     grace_period: int | None = None,
 ) -> EvictResult:
-    """Ask the server once to evict a pod.
+    """Send one eviction request for a pod.
 
-    Sends the pod's uid, so that a new pod of the same name is never evicted in its place (kubernetes#138555). Uses policy/v1,
-    or policy/v1beta1 where the server has only that. Repeats the request only after a 401, once, with a fresh token.
+    The request has a uid precondition, so that a new pod with the same name is never evicted instead
+    (kubernetes#138555). It uses policy/v1, or policy/v1beta1 if the API server supports only that. It is not
+    retried, except once with a fresh token after a 401.
 
     Args:
         api_client: An ApiClient of kubernetes-asyncio or of `kubernetes.aio`, or an API object such as `CoreV1Api`.
         pod: An informer's object, a client's `V1Pod`, a dict or a `PodRef`.
-        timeout: Seconds for the whole call. The server itself may need ten to resolve a conflict over the budget.
-        dry_run: Let the server decide without evicting. Uses up no headroom.
-        grace_period: Seconds for the pod to end. By default the pod's own.
+        timeout: Seconds for the whole call. The API server itself can take ten seconds to resolve conflicting
+            updates of a PodDisruptionBudget.
+        dry_run: Ask whether the eviction would be allowed, without evicting the pod or using up an allowed
+            disruption.
+        grace_period: The termination grace period in seconds. The default is the pod's own.
 
     Returns:
-        The outcome. A refusal is a value and not an exception. A timeout or a broken connection is a transient refusal.
+        The outcome. A rejection is returned rather than raised. A timeout or a broken connection is returned as a
+        rejection of the kind `RefusalKind.TRANSIENT`.
 
     Raises:
-        TypeError: `api_client` cannot send requests.
-        ValueError: The pod has no name, namespace or uid, the timeout is not positive, or the grace period is negative.
+        TypeError: `api_client` is not a supported client.
+        ValueError: The pod has no name, namespace or uid, the timeout is not positive, or the grace period is
+            negative.
     """
     from eviction.send import request  # noqa: PLC0415 - importing `eviction` must import neither `informer` nor asyncio
 
@@ -143,27 +164,32 @@ async def evict_node(
     metrics: EvictionMetrics | None = None,
     grace_period: int | None = None,
 ) -> NodeResult:
-    """Run one pass of a drain over a node: try each pod once, unless the node has to wait, and say when to come back.
+    """Try once to evict each given pod of a node, unless the throttle delays the node, and return when to try again.
 
-    After the deadline nothing is sent any more, and a request that is under way when it passes is cancelled. What happens to
-    the node then is up to the caller.
+    This neither cordons the node nor waits for pods to terminate. After the deadline no request is sent, and
+    requests that are in flight when it expires are cancelled. The caller decides what happens to the node then.
 
     Args:
         api_client: An ApiClient of kubernetes-asyncio or of `kubernetes.aio`, or an API object such as `CoreV1Api`.
-        node: The node's key for the throttle; `(name, uid)` for a node that may come back under its name.
+        node: The node's key in the throttle. Use `(name, uid)` if a node can be recreated under the same name.
         pods: The pods to evict, as an informer, a client or `pods_to_evict` returns them.
-        throttle: The same one for all passes.
-        deadline: When the drain has to be over.
-        budgets: Spares requests that would be refused, and releases the node when a budget allows its pods again.
-        concurrency: Requests at a time.
-        metrics: Where to count.
-        grace_period: Seconds for each pod to end. By default its own.
+        throttle: The throttle. Pass the same instance to every call.
+        deadline: The time by which the drain must finish. By default there is none.
+        budgets: An index of PodDisruptionBudgets. With it, evictions that would be rejected are skipped, and the
+            node is released as soon as a budget allows a disruption again.
+        concurrency: The maximum number of concurrent requests.
+        metrics: The metrics in which to record the attempts.
+        grace_period: The termination grace period in seconds. The default is each pod's own.
+
+    Returns:
+        The result for each pod, and when to call this function again.
 
     Raises:
-        ValueError: `concurrency` is less than one, the grace period is negative, or a pod has no name, namespace or uid.
-        TypeError: `api_client` cannot send requests.
+        ValueError: `concurrency` is less than one, the grace period is negative, or a pod has no name, namespace or
+            uid.
+        TypeError: `api_client` is not a supported client.
     """
-    from eviction.send import request  # noqa: PLC0415 - as above
+    from eviction.send import request  # noqa: PLC0415 - keeps `import eviction` cheap
 
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
@@ -202,7 +228,8 @@ async def evict_node(
             if refusal.kind in BUDGET_KINDS:
                 budgets.waiting(node, pod, since=mark)
         recheck_in = budgets.recheck_in(predicted)
-        if recheck_in is not None and len(predicted) == len(result.blocked):  # the server itself refused nothing
+        # If every rejection was only predicted, retry at the next probe instead of waiting for a full interval.
+        if recheck_in is not None and len(predicted) == len(result.blocked):
             throttle.release(node, min_gap=recheck_in)
     if metrics is not None:
         metrics.passed(node, blocked=bool(result.blocked))
@@ -211,7 +238,7 @@ async def evict_node(
 
 @frozen
 class _Attempt:
-    """One pass over the pods of a node."""
+    """Sends the evictions for one call of `evict_node`."""
 
     client: Any
     deadline: Deadline
@@ -220,8 +247,8 @@ class _Attempt:
     grace_period: int | None
 
     async def try_each(self, pods: list[PodRef]) -> dict[PodRef, EvictResult]:
-        """Try each pod once. Requests without an answer when the deadline passes are cancelled."""
-        import asyncio  # noqa: PLC0415 - as above
+        """Send one eviction for each pod. Cancel the requests that are still unfinished when the deadline expires."""
+        import asyncio  # noqa: PLC0415 - keeps `import eviction` cheap
 
         results: dict[PodRef, EvictResult] = {}
         slots = asyncio.Semaphore(self.concurrency)
@@ -236,7 +263,7 @@ class _Attempt:
                     self.metrics.attempted(kind, clock() - began)
 
         try:
-            async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - any order will do
+            async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
                 for pod in pods:
                     group.create_task(one(pod))
         except TimeoutError:
@@ -250,11 +277,16 @@ class _Attempt:
     async def try_allowed(
         self, pods: list[PodRef], budgets: BudgetIndex, *, started: float, mark: int
     ) -> tuple[dict[PodRef, Refusal], dict[PodRef, EvictResult]]:
-        """Try the pods that the budgets allow, and return the refusals that were predicted for the others, and all results."""
+        """Evict the pods that their PDBs are expected to allow, and skip the others.
+
+        Returns:
+            The predicted rejection of each skipped pod, and the results for all pods.
+        """
         results: dict[PodRef, EvictResult] = {}
         predicted = budgets.predict_refusals(pods)
         if len(predicted) < len(pods):
-            # If one of the others is refused, the node waits for an interval. By then an older status would be too old.
+            # At least one eviction will be sent, and its rejection would delay the whole node for an interval. A cached
+            # status from before this attempt would expire during that delay, so do not trust it, and probe its PDB now.
             predicted = budgets.predict_refusals(pods, since=started)
         while asked := [pod for pod in pods if pod not in predicted and pod not in results]:
             answers = await self.try_each(asked)
@@ -264,7 +296,8 @@ class _Attempt:
                     budgets.learn_answer(pod, result.refusal, since=mark)
             if self.deadline.expired or all(result.outcome is Outcome.REFUSED for result in answers.values()):
                 break
-            # An eviction may show that a budget allows more than its status says, and a pod that is gone needs no room.
+            # Predict again for the skipped pods. A successful eviction may show that a PDB allows more than its cached
+            # status says, and a pod that was already deleted used up no disruption.
             predicted = budgets.predict_refusals(predicted, since=started)
         results |= {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in predicted.items()}
         return predicted, results
@@ -277,7 +310,8 @@ def _answer(permit: Permit, result: NodeResult) -> None:
         return
     for refusal in blocked.values():
         permit.refused(refusal)
-    # The last one is remembered: one refusal with the text of the whole node, so that the passes in between say the same.
+    # The throttle remembers the last rejection that is reported. Report the most relevant one again, with the message
+    # for the whole node, so that `NodeResult.message` stays the same until the next attempt.
     rank = list(RefusalKind)
     main = min(
         blocked.values(),
@@ -290,11 +324,11 @@ def _answer(permit: Permit, result: NodeResult) -> None:
 
 
 def _describe(node: Hashable, blocked: Mapping[PodRef, Refusal]) -> str:
-    """Return one line about the blocked pods of a node; empty if there are none."""
+    """Return a one-line description of a node's blocked pods, or an empty string if there are none."""
     if not blocked:
         return ""
     lines = sorted(f"{pod.key} ({describe_refusal(refusal)})" for pod, refusal in blocked.items())
     more = f", and {len(lines) - SHOWN_PODS} more" if len(lines) > SHOWN_PODS else ""
-    name = node[0] if isinstance(node, tuple) and node else node  # of a key such as (name, uid)
+    name = node[0] if isinstance(node, tuple) and node else node  # The key may be (name, uid).
     pods = "pod" if len(lines) == 1 else "pods"
     return f"{name}: {len(lines)} {pods} not evicted: {', '.join(lines[:SHOWN_PODS])}{more}"

@@ -1,4 +1,4 @@
-"""Send one Eviction through `informer.client`, in the version that the server takes, or delete the pod in its place."""
+"""Send the HTTP request that evicts a pod, or deletes it directly, and classify the response."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ async def post_eviction(
     grace_period: int | None,
     on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Refusal | None:
-    """Return None if the server accepts the eviction within `limit` seconds. Only a bug is raised."""
+    """Send an Eviction for the pod, and return None if the API server accepts it within `limit` seconds.
+
+    Rejections, timeouts and connection errors are returned as a `Refusal`. Any exception indicates a bug.
+    """
 
     async def post(version: str) -> Answer:
         body = {
@@ -78,8 +81,8 @@ async def delete_pod(
     grace_period: int | None,
     on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Refusal | None:
-    """As `post_eviction`, but past the pod's budgets."""
-    # The server reads the options of a DELETE from the body alone, if there is one.
+    """Delete the pod directly, which bypasses its PodDisruptionBudgets. Return None on success, or else a `Refusal`."""
+    # `dryRun` must be in the body, because the API server ignores the query options of a DELETE that has a body.
     body = _delete_options(pod, grace_period) | ({"dryRun": ["All"]} if dry_run else {})
 
     async def send() -> Answer:
@@ -99,7 +102,8 @@ def _delete_options(pod: PodRef, grace_period: int | None) -> dict[str, Any]:
 
 
 def _read(reply: Reply) -> Answer:
-    if reply.content is None:  # the status alone does not tell a pod that is gone from a wrong address
+    # Without the body, a 404 for a deleted pod cannot be distinguished from a 404 for a wrong URL.
+    if reply.content is None:
         raise ConnectionResetError("the connection broke in the middle of the answer")
     return read_response(reply.status, reply.headers, reply.content, fallback=f"HTTP {reply.status}")
 
@@ -122,18 +126,23 @@ async def _refusal_of(send: Callable[[], Awaitable[Answer]], limit: float) -> Re
 
 
 def _refuses_v1(answer: Answer) -> bool:
-    """The server answers 400 and names the version that it does not know. Nothing was evicted."""
+    """Return whether the API server rejected the request because it does not know policy/v1. Nothing was evicted."""
     return answer.status == 400 and V1 in answer.message
 
 
 async def _version(api: Any, limit: float, on_unauthorized: Callable[[], Awaitable[None]] | None) -> str:
-    """Return `policy/v1`, or `policy/v1beta1` for servers before 1.22. Asks the server once per client."""
+    """Return the Eviction version to send: `policy/v1`, or `policy/v1beta1` before Kubernetes 1.22.
+
+    The version is looked up in API discovery once per client.
+    """
     try:
-        if _versions.get(api) is None:  # raises for a client that cannot be a key, which is never asked
+        # This raises TypeError for a client that cannot be a weak key. Such a client skips discovery and gets
+        # policy/v1.
+        if _versions.get(api) is None:
             reply = await exchange(api, "GET", "/api/v1", timeout=limit, on_unauthorized=on_unauthorized)
             resources = json.loads(reply.content or b"").get("resources", ()) if reply.status == 200 else ()
             old = any((one.get("name"), one.get("version")) == ("pods/eviction", "v1beta1") for one in resources)
             _versions[api] = V1BETA1 if old else V1
         return _versions[api]
-    except Exception:  # noqa: BLE001 - whatever is wrong, the eviction itself will report it
+    except Exception:  # noqa: BLE001 - if discovery fails, the eviction request reports the cause
         return V1
