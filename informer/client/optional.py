@@ -14,7 +14,7 @@ from attrs import Factory, define, evolve
 from informer.client.discovery import CRDS, document
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone, not_served
 from informer.core.objects import KubeObject
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
@@ -163,7 +163,7 @@ class OptionalListerWatcher:
             raise ApiError(f"{error}, although the server's discovery has the kind")
         others = f"the server has it only as {excerpt(', '.join(versions))}"
         if versions and self._installed:  # its objects are still there
-            raise ApiError(f"{self.resource} is no longer served; {others}", status=404, reason=error.reason)
+            raise not_served(f"{self.resource} is no longer served; {others}", reason=error.reason)
         if self._present.keys and not await _definition_is_gone(self._api, self.resource):
             self._require_agreement(error)
         level = logging.WARNING if versions else logging.INFO
@@ -217,14 +217,14 @@ async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
     try:
         await document(api, f"{CRDS}/{name}")
     except ApiError as error:
-        if error.status != 404 or f'"{name}" not found' not in error.message:  # a proxy's 404 does not say so
+        if not is_gone(error, name):
             return False
     else:
         return False
     try:
         spec = (await document(api, f"{_API_SERVICES}/{resource.version}.{group}")).get("spec")
     except ApiError as error:
-        return error.status == 404
+        return error.status == 404  # Not `is_gone`: a server without the APIService resource has none either.
     return isinstance(spec, dict) and not spec.get("service")  # without a service, it stands for the group's other CRDs
 
 

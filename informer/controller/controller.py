@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
-from informer.controller.failures import is_gone
 from informer.controller.names import name_set
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
@@ -31,6 +30,7 @@ from informer.core.errors import (
     NotSyncedError,
     QuarantinedError,
     error_for_log,
+    is_gone,
 )
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject, make_key

@@ -9,10 +9,9 @@ from typing import TypeVar
 
 from eviction import Requeue
 from informer.core.errors import ApiError, NotSyncedError
+from informer.core.errors import is_gone as is_gone  # noqa: PLC0414 - writes/ imports it from here
 
 T = TypeVar("T")
-
-_NO_RESOURCE = ("could not find the requested resource", "404 page not found")
 
 
 class TerminalError(Exception):
@@ -66,11 +65,6 @@ class DeletedError(ApiError):
 def replaced(what: str) -> DeletedError:
     """Return the conflict for an object whose name now belongs to another one."""
     return DeletedError(f"{what} was deleted and created again", status=409, reason="Conflict")
-
-
-def is_gone(error: ApiError) -> bool:
-    """True when there is no such object. A server that has no such resource, or not yet after its start, says nothing about that."""
-    return error.status == 404 and not error.message.endswith(_NO_RESOURCE)
 
 
 def is_namespace_terminating(error: Exception) -> bool:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+import re
 import traceback
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import PurePath
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from attrs import define, field
 
@@ -77,6 +79,11 @@ class ApiError(InformerError):
         retry_after: seconds the server asks to wait, None when it does not.
     """
 
+    # What `is_gone` needs to know about a 404. The defaults apply to an error that was constructed directly.
+    _may_be_about_an_object = True
+    _details_name = ""
+    _request_path = ""
+
     def __init__(
         self,
         message: str,
@@ -113,6 +120,62 @@ class ApiError(InformerError):
             cause.get("reason") == "ResourceVersionTooLarge" or wording in cause.get("message", "")
             for cause in self.causes
         ) or (self.status == 504 and wording in self.message)
+
+
+_UNKNOWN_PATH = ("could not find the requested resource", "404 page not found")
+_NAME_NOT_FOUND = re.compile(r'"([^"]+)" not found')
+
+
+def is_gone(error: ApiError, name: str | None = None) -> bool:
+    """Return whether an error means that the requested object does not exist. Every such decision uses this function.
+
+    The status code is not enough. A proxy that has lost its route also responds with 404, and so does an API server that
+    does not serve the resource, for example just after it has started. Mistaking those for a deletion would remove a
+    finalizer or finish a drain while the object still exists. A 404 therefore counts only if:
+
+    1. its body is a Kubernetes `Status`,
+    2. that `Status` is not the API server's generic response to an unknown path, and
+    3. the object that it names is the requested object or its namespace.
+
+    A real API server always names the object. A `Status` that names nothing, and an `ApiError` that was constructed
+    directly, still count unless `name` is given, because that is how tests simulate a deleted object.
+
+    Args:
+        error: The error of a request for one object.
+        name: Require the error to name this object.
+    """
+    # ruff: disable[SLF001] - these members exist for this function
+    if error.status != 404 or not error._may_be_about_an_object:
+        return False
+    if any(wording in error.message for wording in _UNKNOWN_PATH):
+        return False
+    quoted = _NAME_NOT_FOUND.search(error.message)
+    missing = error._details_name or (quoted[1] if quoted else "")
+    if name is not None:
+        return missing == name
+    if missing and error._request_path:
+        # A multi-cluster gateway responds with a Status too, but names the cluster that it cannot find.
+        return missing in map(unquote, error._request_path.split("/"))
+    # ruff: enable[SLF001]
+    return True
+
+
+def describe_response(error: ApiError, *, is_status: bool, details_name: str = "", request_path: str = "") -> ApiError:
+    """Record the facts about an HTTP response that `is_gone` needs, and return the same error.
+
+    Args:
+        error: The error that was made from the response.
+        is_status: Whether the body was a Kubernetes `Status`.
+        details_name: The `details.name` of that `Status`.
+        request_path: The URL path of the request, if it is known.
+    """
+    vars(error).update(_may_be_about_an_object=is_status, _details_name=details_name, _request_path=request_path)
+    return error
+
+
+def not_served(message: str, *, reason: str = "NotFound") -> ApiError:
+    """Return a 404 error about a missing resource or subresource, which `is_gone` never mistakes for a deleted object."""
+    return describe_response(ApiError(message, status=404, reason=reason), is_status=False)
 
 
 class ItemTooLargeError(ApiError):

@@ -24,13 +24,13 @@ class Reply:
     headers: Mapping[str, str]
     content: bytes | None
 
-    def checked(self, what: str, *, sensitive: bool = False) -> bytes:
+    def checked(self, what: str, *, sensitive: bool = False, path: str = "") -> bytes:
         """Return the body, or raise the ApiError for a refusal of the request `what`."""
         content = self.content or b""
         if 200 <= self.status < 300:
             return content
         head = content[: transport.ERROR_BYTES]
-        raise transport.status_error(what, self.status, head, self.headers, sensitive=sensitive)
+        raise transport.status_error(what, self.status, head, self.headers, sensitive=sensitive, path=path)
 
 
 async def request(
@@ -64,7 +64,7 @@ async def request(
         reply = await exchange(
             api, method, path, timeout=timeout, body=body, content_type=content_type, query=query, sensitive=sensitive
         )
-    return reply.checked(what, sensitive=sensitive)
+    return reply.checked(what, sensitive=sensitive, path=path)
 
 
 async def exchange(

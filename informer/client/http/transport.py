@@ -17,7 +17,7 @@ from typing import Any
 from informer.client.http import api_client, disconnects, pool
 from informer.client.http.redirects import RedirectedError
 from informer.codec import raw_json
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, describe_response
 from informer.listerwatcher import timeouts
 
 ERROR_BYTES = 64 << 10
@@ -126,7 +126,7 @@ def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
 
 
 def status_error(
-    what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False
+    what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False, path: str = ""
 ) -> ApiError:
     """Make an error of any answer that was not hoped for: a Status in JSON, or any text; of `sensitive` ones no such text."""
     status = raw_json.read_status(body)
@@ -143,8 +143,17 @@ def status_error(
             else _one_line(body.decode("utf-8", "replace")) or "an empty answer"
         )
         reason = _REASONS.get(http_status, "")
-        return ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
-    return from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
+        error = ApiError(f"{what}: {text}", status=http_status, reason=reason, retry_after=retry_after)
+        return describe_response(error, is_status=False)
+    error = from_status(what, status, http_status=http_status, retry_after=retry_after, sensitive=sensitive)
+    return describe_response(error, is_status=True, details_name=_details_name(body), request_path=path)
+
+
+def _details_name(status_body: bytes) -> str:
+    """Return the name of the object that a `Status` is about, or an empty string."""
+    status = raw_json.loosely(status_body)
+    details = status.get("details") if isinstance(status, dict) else None
+    return raw_json.text_of(details.get("name")) if isinstance(details, dict) else ""
 
 
 def from_status(

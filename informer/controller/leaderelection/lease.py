@@ -15,7 +15,7 @@ from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
 from informer.controller.leaderelection.clock import LeaseClock
 from informer.core import logs
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource
 
 Record: TypeAlias = Mapping[str, Any]
@@ -153,7 +153,7 @@ class Lease:
         try:
             return await self._request("GET", self._name)
         except ApiError as error:
-            if error.status == 404:
+            if is_gone(error):
                 return {}
             raise
 
