@@ -12,14 +12,15 @@ from informer.checks import field_checks
 from informer.checks.field_checks import FieldCheck
 from informer.checks.value_types import TypeName, of_type
 from informer.core.objects import KubeObject
-from informer.core.problems import Problem
+from informer.core.problems import JsonType, Problem
 
 UNKNOWN_FIELD = "no value is right for a field that the program does not know; rename or remove it"
 COMMA = "\\,"  # inside a word of --allow
 
 
 def _required(path: str) -> FieldCheck:
-    return FieldCheck(path, lambda _: None, "a value", nullable=False, required=True)
+    # The field's type is unknown, so the fix command must be able to store any type.
+    return FieldCheck(path, lambda _: None, "a value", nullable=False, required=True, expected_types=get_args(JsonType))
 
 
 class _Absent(FieldCheck):

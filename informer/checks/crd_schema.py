@@ -26,7 +26,7 @@ from informer.checks import openapi_formats, patterns
 from informer.codec import fields, raw_json
 from informer.codec.fields import Steps
 from informer.core.objects import KubeObject
-from informer.core.problems import JsonType, Problem
+from informer.core.problems import JsonType, Problem, are_plain
 
 Schema: TypeAlias = Mapping[str, Any]
 
@@ -135,12 +135,14 @@ def _problem(error: Any, root: Schema, raw: bytes) -> Problem:
         value = _json(raw_json.decode_json(stored))  # as the command will find it: not pruned, and without new defaults
     expected = _EXPECTED.get(word)
     named = word == EMBEDDED and path[-1] != "metadata"
+    field_schema = schema_at(root, path)
     return Problem(
         path,
         value,
         _REASONS.get(word) or error.message,
         "" if expected is None else expected(error.validator_value),
-        expected_types=("string",) if named else types_of(schema_at(root, path)),
+        expected_types=("string",) if named else types_of(field_schema),
+        expected_is_plain="enum" in field_schema and are_plain(one for one in field_schema["enum"] if one is not None),
     )
 
 

@@ -22,6 +22,7 @@ from informer.core.problems import (
     A_TIME,
     JsonType,
     Problem,
+    are_plain,
     json_types,
     path_text,
 )
@@ -70,6 +71,7 @@ class FieldCheck:
         expected_types: the JSON types that a right value can have; see `Problem`.
         allow: strings that are accepted whatever the rule says, such as `Never` for a duration.
         required: the field must be there wherever its parent is.
+        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters.
 
     Raises:
         ValueError: the path cannot be read, or an expected type is none of JSON's.
@@ -82,6 +84,7 @@ class FieldCheck:
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     allow: tuple[str, ...] = field(default=(), converter=as_words, kw_only=True)
     required: bool = field(default=False, kw_only=True)
+    expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
     steps: Steps = field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
@@ -91,7 +94,8 @@ class FieldCheck:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        added = {"expected_types": (), "allow": (), "required": False}  # a pickle of an earlier release lacks these
+        # A pickle of an earlier release lacks these attributes.
+        added = {"expected_types": (), "allow": (), "required": False, "expected_is_plain": False}
         for name, value in {**added, **state}.items():
             object.__setattr__(self, name, value)
 
@@ -103,6 +107,7 @@ class FieldCheck:
             expected=", or ".join([self.expected, *map(json.dumps, words)]),
             expected_types=(*self.expected_types, "string") if words and self.expected_types else self.expected_types,
             allow=(*self.allow, *words),
+            expected_is_plain=self.expected_is_plain and are_plain(words),
         )
 
     def judge(self, raw: bytes) -> str | None:
@@ -130,6 +135,7 @@ class FieldCheck:
                     self.expected,
                     expected_is_constant=True,
                     expected_types=self.expected_types,
+                    expected_is_plain=self.expected_is_plain,
                 )
 
     def _in_the_way(self, parent: Found) -> Problem:
@@ -307,7 +313,7 @@ def timestamp(
 
 
 def _string_check(path: str, rule: fields.Rule, expected: str, nullable: bool) -> FieldCheck:
-    return FieldCheck(path, rule, expected, nullable, expected_types=("string",))
+    return FieldCheck(path, rule, expected, nullable, expected_types=("string",), expected_is_plain=True)
 
 
 def schema(crd: Mapping[str, Any]) -> SchemaCheck:

@@ -11,7 +11,7 @@ from typing import Literal, TypeAlias
 from informer.checks import formats
 from informer.checks.field_checks import FieldCheck, as_words
 from informer.codec.fields import Rule
-from informer.core.problems import JsonType
+from informer.core.problems import JsonType, are_plain
 
 TypeName: TypeAlias = Literal[
     "string", "integer", "number", "boolean", "array", "object", "base64", "enum",
@@ -62,7 +62,9 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
             raise ValueError(f"the enum at {path} needs its words: allow=['A', 'B'], or --allow A,B after the --check")
         rule, json_type = _no_word_rule, "string"
         expected = f"one of {', '.join(map(json.dumps, words[:_LISTED]))}{', ...' * (len(words) > _LISTED)}"
-        return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,), allow=words)
+        return FieldCheck(
+            path, rule, expected, nullable, expected_types=(json_type,), allow=words, expected_is_plain=are_plain(words)
+        )
     else:
         plain = next((one for one in _PLAIN if one == name), None)
         if plain is None:

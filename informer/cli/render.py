@@ -56,10 +56,7 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
     if report.bad:
         yield from problem_rows(report.bad, resource, style)
         yield ""
-        commands = [command for entry in report.bad for command in entry.fix_commands()]
-        if commands:
-            yield style("head", _how_to_run(report.bad, several=len(commands) > 1))
-            yield from (f"  {command}" for command in commands)
+        yield from _advice(report.bad, style)
         for entry in report.bad:
             if gap := fix_commands.gap(entry):
                 yield f"  {excerpt(entry.key, 530)}: {gap}"
@@ -73,6 +70,26 @@ def problem_rows(entries: Iterable[QuarantinedObject], resource: Resource, style
     """A table with a row per problem."""
     rows = [row for entry in entries for row in _rows(entry, namespaced=resource.namespaced)]
     return _columns(("NAMESPACE",) * resource.namespaced + ("NAME", "FIELD", "VALUE", "REASON"), rows, style)
+
+
+def _advice(entries: Iterable[QuarantinedObject], style: Style) -> Iterable[str]:
+    """Yield the `kubectl patch` commands under one heading, then the `kubectl edit` commands grouped by field."""
+    patched: list[QuarantinedObject] = []
+    patches: list[str] = []
+    edits: dict[str, list[str]] = {}
+    for entry in entries:
+        advice = fix_commands.advice(entry)
+        if advice.edit:
+            edits.setdefault(advice.edit, []).extend(advice.commands)
+        elif advice.commands:
+            patched.append(entry)
+            patches += advice.commands
+    if patches:
+        yield style("head", _how_to_run(patched, several=len(patches) > 1))
+        yield from (f"  {command}" for command in patches)
+    for fields, commands in edits.items():
+        yield style("head", f"To fix them, correct {fields} with:")
+        yield from (f"  {command}" for command in commands)
 
 
 def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:

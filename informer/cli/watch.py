@@ -16,6 +16,7 @@ from attrs import define, field
 from informer.cli import render
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.target import Target, open_target
+from informer.core import fix_commands
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import ApiError, SyncError
 from informer.core.objects import KubeObject
@@ -179,7 +180,7 @@ class Lines:
         self._bad.add(entry.key)
         state = f"{entry.termination}; " if entry.terminating else ""
         self._say("bad", "QUARANTINED", entry.key, state + entry.summary)
-        for command in entry.fix_commands():
+        for command in fix_commands.advice(entry).commands:
             print(f"         {self._style('dim', f'$ {command}')}", flush=True)
 
     def _say(self, role: str, label: str, what: str, more: str = "") -> None:

@@ -1,9 +1,16 @@
-"""The kubectl command that fixes a bad object, once its reader has said which value is right: `VALUE=10m; kubectl patch …`.
+"""Builds the kubectl commands that fix an invalid object, such as `VALUE=10m; kubectl patch ...`.
 
-The value is never guessed: `1` may have meant a second, a minute or an hour, and null may mean "for ever". So the command has
-a shell variable in its place. While that is not set, the shell itself says what is missing, and runs nothing.
+The new value is never guessed: `1` may have meant a second, a minute or an hour, and null may mean "forever". A
+command has a shell variable in its place, and does not run until the user sets it.
 
-A text is stored as it is typed: `sed` escapes its quotes and backslashes, since no expansion that every shell has can.
+1. `_fixable` selects the problems that a new value can fix.
+2. `_split_status` separates those under `.status`, which need a command for the status subresource.
+3. `_patch_command` builds one patch for each part, because the API server may reject a patch that leaves another field
+   invalid. It is a merge patch if `_can_merge` allows that, and otherwise a JSON patch (RFC 6902).
+4. `fix_values` supplies the shell code for each value.
+
+`commands` returns the commands for scripts, which may contain a `sed` pipeline. `advice` returns what a person is
+shown: a patch without a pipeline where that is safe, and otherwise `kubectl edit`.
 """
 
 from __future__ import annotations
@@ -14,48 +21,22 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from informer.core.problems import FORMATS, JsonType, Path, Problem, excerpt
+from informer.core import fix_values
+from informer.core.fix_values import MARK, NewValue
+from informer.core.problems import Path, Problem, excerpt
 from informer.core.resource import Resource, built_in_kind
 
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
-# What can stand in a URL path and be pasted: the API server takes no other names.
+# A name or namespace that is printable ASCII, can be a segment of a URL path, and cannot be mistaken for a flag.
 _ADDRESS = re.compile(r"(?!-)[!-$&-.0-~]+")
-# For a program's own check that gives no `expected_types`: its words for what is no text, as in `int | null`, `a number up to 9`.
-_TYPE = r"(?:an? )?(?:array|bool|boolean|float|int|integer|list|null|number|object)"
-_NUMBER = r"-?[0-9][0-9.e+-]*"
-_NO_TEXT = re.compile(
-    rf"{_TYPE}(?: (?:\||or) {_TYPE})*(?:(?: of length)? [<>]?=? ?{_NUMBER}| that's a multiple of {_NUMBER})?"
-    rf"|a number (?:from|up to) {_NUMBER}|a multiple of {_NUMBER}|at (?:least|most) [0-9]+ (?:items|members)"
-)
-_PERHAPS_NO_TEXT = re.compile(rf"\b{_TYPE}\b")
+# kubectl parses a JSON patch as YAML, and its YAML parser rejects escaped surrogates, such as those of an emoji.
 _SURROGATE = re.compile(r"\\u[dD][89a-fA-F]")
-# Someone else's words between double quotes: without what a shell, also an interactive one, would expand or end there.
-_NOT_IN_QUOTES = re.compile(r"[^A-Za-z0-9 ,.:;=_/%+<>|()-]")
-_MESSAGE = 160
-# YAML would make a space of a line break. So a control character or a second line gets an escape that no parser takes.
-_ESCAPE = r"s/[\"]/\\&/g;s/[[:cntrl:]]/\\?/;2s/^/\\?/"
-# The JSON of each type, as a pattern of `sed -E`.
-_JSON: Mapping[JsonType, str] = {
-    "string": r'"([^\"]|\\.)*"',
-    "integer": r"0|-?[1-9][0-9]*",
-    "number": r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?",
-    "boolean": "true|false",
-    "array": r"\[.*]",
-    "object": r"\{.*}",
-}
-# Stands around the shell's part of a patch that is being made; no JSON text has it.
-_MARK = "\0"
+_STATUS = "--subresource=status"
+_FIELDS_NAMED = 3
 
 
-class _Value(NamedTuple):
-    """A new value: its JSON text, and the expansion that asks for it if the text itself cannot."""
-
-    json: str
-    question: str = ""
-
-
-class _BadObject(Protocol):
-    """The part of a `QuarantinedObject` that a command is made from."""
+class _InvalidObject(Protocol):
+    """The attributes of a `QuarantinedObject` that a command is built from."""
 
     @property
     def resource(self) -> Resource: ...
@@ -71,56 +52,82 @@ class _BadObject(Protocol):
     def problems(self) -> Sequence[Problem]: ...
 
 
-def commands(entry: _BadObject) -> tuple[str, ...]:
-    """One command that patches all bad fields, and a second one for those under `.status`.
+class Advice(NamedTuple):
+    """The commands that a person is shown for one object.
 
-    A server may refuse a patch that leaves another field bad, hence one for all. A merge patch where every field is a plain
-    object member of a known type; else a JSON patch (RFC 6902) that first tests the present values, since the positions in a
-    list may have moved. A value that a JSON patch cannot carry unharmed through kubectl (long, hidden, beyond 64 bits, or with a
-    surrogate pair, which kubectl's YAML reader refuses) is guarded by the resource version instead.
-
-    The value to fill in is `$VALUE`; of several, each has its own: `$VALUE1`, `$VALUE2`. Problems without a path or with
-    `no_command` get none, nor do objects whose name no server would take; see `gap`.
+    Attributes:
+        commands: Either all `kubectl patch` or all `kubectl edit`. Empty if no command applies.
+        edit: The fields to correct in the editor, as a phrase. Empty if the commands are patches.
     """
-    if not _addressable(entry):
-        return ()
-    bad = _outermost(entry.problems)
-    values = {problem.path: _variable(problem, name) for problem, name in zip(bad, variables(entry), strict=True)}
-    status = [problem for problem in bad if problem.path[0] == "status"]
-    others = [problem for problem in bad if problem.path[0] != "status"]
-    made = (_command(entry, others, values), _status_command(entry, status, values))
-    return tuple(command for command in made if command)
+
+    commands: tuple[str, ...]
+    edit: str = ""
+
+    def sentence(self, separator: str = " && ") -> str:
+        """Return the advice as one line for a log record or an Event, or an empty string if there is none."""
+        if not self.commands:
+            return ""
+        action = f"correct {self.edit} with" if self.edit else "run"
+        return f"To fix it, {action}: {separator.join(self.commands)}"
 
 
-def variables(entry: _BadObject) -> Sequence[str]:
-    """The names of the shell variables in an object's commands."""
-    count = len(_outermost(entry.problems))
+def commands(entry: _InvalidObject) -> tuple[str, ...]:
+    """Return the commands for scripts: one for the invalid fields outside `.status`, and one for those inside.
+
+    Problems that have no path or that set `no_command` are left out. `gap` explains what is not covered.
+    """
+    return tuple(command for command in _patch_commands(entry, short=False) if command)
+
+
+def advice(entry: _InvalidObject) -> Advice:
+    """Return the commands for the log, Events and terminal output: short patches if possible, else `kubectl edit`."""
+    patches = _patch_commands(entry, short=True)
+    if None not in patches:
+        return Advice(tuple(command for command in patches if command))
+    problems = _fixable(entry.problems)
+    fields = ", ".join(excerpt(problem.path_text) for problem in problems[:_FIELDS_NAMED])
+    if len(problems) > _FIELDS_NAMED:
+        fields += f" and {len(problems) - _FIELDS_NAMED} more"
+    return Advice(_edit_commands(entry, problems), fields)
+
+
+def variables(entry: _InvalidObject) -> Sequence[str]:
+    """Return the shell variables of an object's commands: `VALUE` for one field, else `VALUE1`, `VALUE2` and so on."""
+    count = len(_fixable(entry.problems))
     return ["VALUE"] if count == 1 else [f"VALUE{n}" for n in range(1, count + 1)]
 
 
-def gap(entry: _BadObject) -> str:
-    """The reason why no command covers some of the problems; empty when all are covered."""
+def gap(entry: _InvalidObject) -> str:
+    """Return why some of the problems have no fix command, or an empty string if all of them have one."""
+    declined = [problem for problem in entry.problems if problem.no_command]
+    if declined and len(declined) == len(entry.problems):
+        return _why_declined(declined[0])
     if not _addressable(entry):
         return "no fix command: no API server takes this name"
     pathless = sum(not problem.path for problem in entry.problems)
     if pathless:
         return f"no fix command for {pathless} of {len(entry.problems)} problems: the decoder does not tell the field"
-    if left_out := next((problem for problem in entry.problems if problem.no_command), None):
-        return f"no fix command for {excerpt(left_out.path_text)}: {left_out.no_command}"
+    if declined:
+        return _why_declined(declined[0])
     return "" if commands(entry) else "no fix command: no patch can carry these names and guard the present values"
 
 
 def pointer(path: Iterable[str | int]) -> str:
-    """The JSON pointer (RFC 6901) of a path: `/spec/limits/example.test~1gpu`."""
+    """Return the JSON pointer (RFC 6901) of a path, such as `/spec/limits/example.test~1gpu`."""
     return "".join("/" + str(part).replace("~", "~0").replace("/", "~1") for part in path)
 
 
-def _addressable(entry: _BadObject) -> bool:
+def _why_declined(problem: Problem) -> str:
+    field = f" for {excerpt(problem.path_text)}" if problem.path else ""
+    return f"no fix command{field}: {problem.no_command}"
+
+
+def _addressable(entry: _InvalidObject) -> bool:
     return all(_ADDRESS.fullmatch(part) for part in entry.key.split("/")) and entry.key.count("/") <= 1
 
 
-def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
-    """One problem per place; what lies inside another bad value is replaced together with it."""
+def _fixable(problems: Iterable[Problem]) -> Sequence[Problem]:
+    """Return one problem per field to replace. A field inside another invalid value is replaced along with it."""
     problems = [problem for problem in problems if not problem.no_command]
     kept: dict[tuple[str | int, ...], Problem] = {}
     for problem in sorted(problems, key=lambda problem: len(problem.path)):
@@ -129,87 +136,107 @@ def _outermost(problems: Iterable[Problem]) -> Sequence[Problem]:
     return [problem for problem in problems if kept.get(problem.path) is problem]
 
 
-def _status_command(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value]) -> str | None:
-    """Patch the status subresource, or else the object: an object does not show whether its CRD has that subresource."""
-    command = _command(entry, problems, values, "--subresource=status")
-    if command is None or built_in_kind(entry.resource):
-        return command
-    # If the subresource exists and refused the value, the server ignores the second patch. That must not look like success.
-    return f"{command} || {_command(entry, problems, values)} | grep -v 'no change'"
+def _split_status(problems: Sequence[Problem]) -> tuple[Sequence[Problem], Sequence[Problem]]:
+    """Return the problems outside `.status`, and those inside it."""
+    main = [problem for problem in problems if problem.path[0] != "status"]
+    status = [problem for problem in problems if problem.path[0] == "status"]
+    return main, status
 
 
-def _command(
-    entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value], *options: str
-) -> str | None:
-    if not problems:
-        return None
-    in_list = any(isinstance(part, int) for problem in problems for part in problem.path)
-    # A merge patch would take null for a removal, and add an object to what is there.
-    merges = all(_is_plain(problem) and not _is_either(problem) for problem in problems)
-    if not merges and not in_list and any(_SURROGATE.search(_json(pointer(problem.path))) for problem in problems):
-        merges = not any(problem.value.startswith("{") for problem in problems)  # kubectl takes this one as it is
-    payload = _merge_patch(problems, values) if merges else _json_patch(entry, problems, values)
-    if payload is None:
-        return None
+def _kubectl(verb: str, entry: _InvalidObject, *options: str) -> str:
     resource = entry.resource
-    words = ["kubectl", "patch", str(resource) if resource.group else resource.plural, entry.name]
+    words = ["kubectl", verb, str(resource) if resource.group else resource.plural, entry.name]
     if resource.namespaced and entry.namespace:
         words += ["-n", entry.namespace]
-    words += [*options, "--type=merge" if merges else "--type=json"]
-    # Inside `$(…)`, a missing value would not stop the command. So it is asked for in a patch that the real one overrides.
-    asked = "".join(values[problem.path].question for problem in problems)
-    guard = f' --patch="{asked}"' if asked else ""
-    return f"{shlex.join(words)}{guard} -p {_quote(payload)}"
+    return shlex.join([*words, *options])
+
+
+def _edit_commands(entry: _InvalidObject, problems: Sequence[Problem]) -> tuple[str, ...]:
+    main, status = _split_status(problems)
+    edit = _kubectl("edit", entry)
+    found = [edit] if main else []
+    if status:
+        # An object does not show whether its CRD has a status subresource, so fall back to the object itself.
+        fallback = "" if built_in_kind(entry.resource) else f" || {edit}"
+        found.append(_kubectl("edit", entry, _STATUS) + fallback)
+    return tuple(found)
+
+
+def _patch_commands(entry: _InvalidObject, *, short: bool) -> Sequence[str | None]:
+    """Return a command for each part of the object that has problems, or None for a part that cannot be patched.
+
+    With `short`, a part cannot be patched if one of its values needs a pipeline.
+    """
+    if not _addressable(entry):
+        return []
+    problems = _fixable(entry.problems)
+    names = {problem.path: name for problem, name in zip(problems, variables(entry), strict=True)}
+    main, status = _split_status(problems)
+    found = [_patch_command(entry, main, names, short=short)] if main else []
+    if status:
+        command = _patch_command(entry, status, names, _STATUS, short=short)
+        if command and not built_in_kind(entry.resource):
+            # An object does not show whether its CRD has a status subresource, so fall back to the object itself. If
+            # the subresource exists and rejected the value, the fallback is a no-op, which `grep` turns into a failure.
+            command += f" || {_patch_command(entry, status, names, short=short)} | grep -v 'no change'"
+        found.append(command)
+    return found
+
+
+def _patch_command(
+    entry: _InvalidObject, problems: Sequence[Problem], names: Mapping[Path, str], *options: str, short: bool
+) -> str | None:
+    merge = _can_merge(problems)
+    values: dict[Path, NewValue] = {}
+    for problem in problems:
+        name = names[problem.path]
+        if not short:
+            values[problem.path] = fix_values.for_scripts(problem, name)
+        elif value := fix_values.for_people(problem, name, merge_patch=merge):
+            values[problem.path] = value
+        else:
+            return None
+    payload = _merge_patch(problems, values) if merge else _json_patch(entry, problems, values)
+    if payload is None:
+        return None
+    command = _kubectl("patch", entry, *options, "--type=merge" if merge else "--type=json")
+    if guards := "".join(value.guard for value in values.values()):
+        command += f' --patch="{guards}"'  # The shell expands the guards here, and kubectl uses only the later `-p`.
+    return f"{command} -p {_quote(payload)}"
+
+
+def _can_merge(problems: Sequence[Problem]) -> bool:
+    """Return whether to use a merge patch, which is shorter than a JSON patch but cannot address list items."""
+    if any(_in_list(problem) for problem in problems):
+        return False
+    if any(_is_object(problem) for problem in problems):
+        return False  # The new value would be merged into the old object instead of replacing it.
+    if any(_SURROGATE.search(_json(pointer(problem.path))) for problem in problems):
+        return True  # Only a merge patch gets such a field name through kubectl.
+    if any(fix_values.may_be_string_or_other(problem) for problem in problems):
+        return False  # The new value may be null, which a merge patch treats as a removal.
+    return all(_has_plain_path(problem) for problem in problems)
+
+
+def _in_list(problem: Problem) -> bool:
+    return any(isinstance(part, int) for part in problem.path)
+
+
+def _is_object(problem: Problem) -> bool:
+    return problem.value.startswith("{")
+
+
+def _has_plain_path(problem: Problem) -> bool:
+    return all(isinstance(part, str) and _PLAIN_NAME.fullmatch(part) for part in problem.path)
 
 
 def _quote(payload: str) -> str:
-    """One word of a command line, in which only the variables are expanded."""
-    pieces = payload.split(_MARK)
+    """Quote a patch as one shell word in which only the parts enclosed in `MARK` are expanded."""
+    pieces = payload.split(MARK)
     return "".join(f'"{piece}"' if n % 2 else shlex.quote(piece) for n, piece in enumerate(pieces))
 
 
-def _is_plain(problem: Problem) -> bool:
-    # An object in the place of the bad value would be merged into, not replaced.
-    names = all(isinstance(part, str) and _PLAIN_NAME.fullmatch(part) for part in problem.path)
-    return names and not problem.value.startswith("{")
-
-
-def _variable(problem: Problem, name: str) -> _Value:
-    """A new value, which the shell makes from a variable."""
-    message = " ".join(_NOT_IN_QUOTES.sub("", problem.expected)[:_MESSAGE].split()) or "a valid value"
-    types = _types(problem)
-    if "string" not in types:
-        return _Value(f"{_MARK}${{{name}:?{message}}}{_MARK}")
-    if not _is_either(problem) and problem.expected in FORMATS:
-        return _Value(f'"{_MARK}${{{name}:?{message}}}{_MARK}"')
-    if not _is_either(problem):
-        return _Value(f'"{_after_sed(name, _ESCAPE)}"', f"${{{name}:?{message}}}")
-    # JSON of an expected type stays as it is, and all else becomes a string.
-    patterns = "|".join(_JSON[one] for one in problem.expected_types or _JSON)
-    text = _after_sed(name, f'${{/^(null|{patterns})$/q;}};{_ESCAPE};s/.*/"&"/')
-    return _Value(text, f"${{{name}:?{message}; text that looks like JSON needs its double quotes}}")
-
-
-def _after_sed(name: str, script: str) -> str:
-    """Where there is no `sed`, a stray quote spoils the patch, which would else store an empty value."""
-    return rf"""{_MARK}$(printf '%s\n' "${{{name}:?}}" | sed -E '{script}' || echo \"){_MARK}"""
-
-
-def _types(problem: Problem) -> tuple[JsonType, ...]:
-    """The types that a problem expects; without any, a guess from the words of a program's own check."""
-    if problem.expected_types:
-        return problem.expected_types
-    if _NO_TEXT.fullmatch(problem.expected):
-        return ("number",)
-    return ("string", "number") if not problem.expected or _PERHAPS_NO_TEXT.search(problem.expected) else ("string",)
-
-
-def _is_either(problem: Problem) -> bool:
-    """True when a text may be right, and something else too."""
-    return "string" in _types(problem) and len(_types(problem)) > 1
-
-
-def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, _Value]) -> str:
+def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, NewValue]) -> str:
     patch: dict[str, Any] = {}
     for problem in problems:
         *parents, last = problem.path
@@ -221,50 +248,59 @@ def _merge_patch(problems: Iterable[Problem], values: Mapping[Path, _Value]) -> 
 
 
 def _json_object(members: Mapping[str, Any]) -> str:
-    """Nested dicts as JSON, whose innermost values are JSON texts already."""
+    """Serialize nested dicts whose innermost values are already serialized."""
     texts = ((name, value if isinstance(value, str) else _json_object(value)) for name, value in members.items())
     return f"{{{','.join(f'{_json(name)}:{text}' for name, text in texts)}}}"
 
 
-def _json_patch(entry: _BadObject, problems: Sequence[Problem], values: Mapping[Path, _Value]) -> str | None:
+def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapping[Path, NewValue]) -> str | None:
+    """Return a JSON patch that first tests the current values, because list items may have moved in the meantime.
+
+    A value that cannot be tested is covered by a test of the `resourceVersion`. Return None if that is unknown, or if
+    kubectl could not parse a field name.
+    """
     tests: dict[str, str] = {}
     changes = []
     for problem in problems:
         where = pointer(problem.path)
         if _SURROGATE.search(_json(where)):
             return None
-        in_list = any(isinstance(part, int) for part in problem.path)
-        if problem.value and _survives(problem.value):
+        if problem.value and _can_test(problem.value):
             tests[where] = problem.value
-        elif not _is_plain(problem) and (problem.value or in_list or entry.resource.sensitive):
+        elif _needs_version_test(problem, entry.resource):
             if not entry.resource_version:
                 return None
             tests["/metadata/resourceVersion"] = _json(entry.resource_version)
-        # "add" sets a member that may be missing; in a list it would insert.
+        # "add" can set a field that is missing, but in a list it would insert an item.
         verb = "replace" if problem.value or isinstance(problem.path[-1], int) else "add"
         changes.append(f'{{"op":"{verb}","path":{_json(where)},"value":{values[problem.path].json}}}')
     guards = [f'{{"op":"test","path":{_json(where)},"value":{value}}}' for where, value in tests.items()]
     return f"[{','.join(guards + changes)}]"
 
 
-def _survives(value: str) -> bool:
-    """True when a patch can test for a JSON text: it means the same after kubectl has read it as YAML and written it as JSON, and
-    the server can compare it.
-    """
+def _needs_version_test(problem: Problem, resource: Resource) -> bool:
+    if _has_plain_path(problem) and not _is_object(problem):
+        return False  # A merge patch would set this field without a test, too.
+    is_missing = not problem.value and not resource.sensitive  # The value of a sensitive resource is only hidden.
+    return _in_list(problem) or not is_missing
+
+
+def _can_test(value: str) -> bool:
+    """Return whether a `test` operation can compare this JSON value after kubectl has parsed it as YAML."""
     if value[0] in "[{" and "null" in value:
-        return False  # a server of 1.20 dies of comparing a list with null in it (its JSON patch library panics)
-    try:
-        json.loads(value, parse_constant=_refuse, parse_int=_whole, parse_float=_finite)
+        return False  # The JSON patch library of Kubernetes 1.20 panics when it compares a list that contains null.
+    try:  # This also fails for a long value, which `Problem` has truncated.
+        json.loads(value, parse_constant=_reject, parse_int=_int64, parse_float=_finite)
     except ValueError:
         return False
     return not _SURROGATE.search(value)
 
 
-def _refuse(name: str) -> float:
+def _reject(name: str) -> float:
     raise ValueError(name)
 
 
-def _whole(digits: str) -> int:
+def _int64(digits: str) -> int:
     if len(digits) > 20 or not -(1 << 63) <= int(digits) < 1 << 63:
         raise ValueError(digits)
     return int(digits)

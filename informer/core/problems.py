@@ -61,6 +61,11 @@ def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
     return types
 
 
+def are_plain(values: Iterable[object]) -> bool:
+    """Return whether all values are strings that need no escaping in JSON, as `Problem.expected_is_plain` requires."""
+    return all(isinstance(value, str) and value.isprintable() and not {'"', "\\"} & set(value) for value in values)
+
+
 def readable(text: str) -> str:
     """A JSON text whose escapes of printable ASCII are the characters themselves, as far as they can be; a long one as it is."""
     return _ESCAPE.sub(_readable, text) if len(text) <= _DECODED else text
@@ -97,6 +102,9 @@ class Problem:
             With `("string",)` the fix command puts the new value into quotes.
         no_command: why a new value at this path is not the fix, if it is not; no command changes the field then.
             It is set by itself for a list or object of an expected type: most of what is in it is good.
+        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters, as
+            the values of a typical enum are. If so, and `expected_types` is `("string",)`, the log shows a short
+            `kubectl patch` command instead of `kubectl edit`.
 
     Raises:
         TypeError: the path is one string, or has something else than strings and integers in it.
@@ -110,6 +118,7 @@ class Problem:
     expected_is_constant: bool = field(default=False, kw_only=True, eq=False, repr=False)
     expected_types: tuple[JsonType, ...] = field(default=(), converter=json_types, kw_only=True, eq=False, repr=False)
     no_command: str = field(default="", converter=_short_reason, kw_only=True, eq=False, repr=False)
+    expected_is_plain: bool = field(default=False, kw_only=True, eq=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         whole = {"{": "object", "[": "array"}.get(self.value[:1])
@@ -120,7 +129,9 @@ class Problem:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        for name, value in {"expected_types": (), "no_command": "", **state}.items():  # an earlier release had neither
+        # A pickle of an earlier release lacks these attributes.
+        added = {"expected_types": (), "no_command": "", "expected_is_plain": False}
+        for name, value in {**added, **state}.items():
             object.__setattr__(self, name, value)
 
     @property

@@ -182,8 +182,8 @@ def _who(entry: QuarantinedObject) -> str:
 
 def _help(entry: QuarantinedObject, room: int) -> str:
     parts = []
-    if commands := entry.fix_commands():
-        parts.append(f"To fix it, run: {' && '.join(commands)}")
+    if advice := fix_commands.advice(entry).sentence():
+        parts.append(advice)
     if gap := fix_commands.gap(entry):
         parts.append(f"({gap})")
     text = " ".join(parts)

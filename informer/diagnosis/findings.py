@@ -51,8 +51,15 @@ class Finding:
         reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"
         problem = Problem(found.path, value, reason, expected_types=self.types)
         if (check := check or (self.wanted if found.raw == b"null" else None)) is not None:
-            types = check.expected_types or problem.expected_types
-            problem = evolve(problem, expected=check.expected, expected_is_constant=True, expected_types=types)
+            # A `required` check accepts every type, so the types from the schema or the error are more precise.
+            types = self.types if check.required else check.expected_types or self.types
+            problem = evolve(
+                problem,
+                expected=check.expected,
+                expected_is_constant=True,
+                expected_types=types or check.expected_types,
+                expected_is_plain=check.expected_is_plain,
+            )
         if self.verdict in DOUBTS:
             return evolve(problem, no_command=DOUBTS[self.verdict])
         if self.option and self.option.kind == "absent":
