@@ -83,7 +83,7 @@ class Watch:
                 for selector in self._field_selectors
             ]
             self.retry_at = float("inf")
-            handlers = [informer.add_handler(on_change=self._on_change, name="drain") for informer in self.informers]
+            handlers = [informer.add_stored_handler(self._on_change, "drain") for informer in self.informers]
             with suppress(TimeoutError, SyncError):
                 async with asyncio.timeout(_START_SECONDS):
                     for handler in handlers:
