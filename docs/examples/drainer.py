@@ -1,9 +1,13 @@
-"""An operator that drains nodes on request, with a condition, metrics and a deadline that survives a restart.
+"""An operator that drains a node when it is annotated.
+
+It reports progress in a node condition and in metrics. The deadline is computed from
+the annotation, so it survives a restart of the operator.
 
     kubectl annotate node node-1 example.test/drain-since=$(date -u +%FT%TZ)
     kubectl wait node node-1 --for=condition=Drained --timeout=1h
 
-To use the node again, remove the annotation and uncordon it. Besides the rights of a drain, it needs `patch` on `nodes/status`.
+To use the node again, remove the annotation and then uncordon the node. Besides the
+RBAC permissions of a drain, the operator needs `patch` on `nodes/status`.
 """
 
 from __future__ import annotations
@@ -15,31 +19,45 @@ from datetime import datetime
 from prometheus_client import REGISTRY, CollectorRegistry, Counter
 
 from eviction import Deadline, Drainer, EvictionMetrics, EvictionThrottle, Requeue
-from informer import KubeObject, Resource
+from informer import KubeObject
 from informer.controller import Condition, Context, Manager
+from informer.resources import NODES
 
-NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 SINCE = "example.test/drain-since"
-TIMEOUT = 3600
+TIMEOUT = 3600  # seconds
+
+
+def drain_since(node: KubeObject) -> str | None:
+    """Return when the drain was requested, or None if it was not."""
+    return node.metadata.annotations.get(SINCE)
 
 
 async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
-    """Drain the annotated nodes, until SIGTERM."""
-    timed_out = Counter("drains_timed_out", "Drains that their deadline ended.", registry=registry)
-    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    """Drain the annotated nodes until SIGTERM."""
+    description = "Drains that their deadline ended."
+    timed_out = Counter("drains_timed_out", description, registry=registry)
+    throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+    metrics = EvictionMetrics(registry, throttle=throttle)
 
     async def reconcile(node: KubeObject, context: Context) -> Requeue:
         conditions = node.get("status", {}).get("conditions", ())
         before = next((one for one in conditions if one["type"] == "Drained"), None)
-        if (since := node.metadata.annotations.get(SINCE)) is None:
+        since = drain_since(node)
+        if since is None:
             drainer.forget(node.name)
             if before:
-                await context.patch_status({}, Condition("Drained", False, "NotRequested"))
+                condition = Condition("Drained", False, "NotRequested")
+                await context.patch_status({}, condition)
             return Requeue.DONE
+
         deadline = Deadline.since(datetime.fromisoformat(since), TIMEOUT)
         progress = await drainer.step(node.name, deadline=deadline)
-        reason = "Drained" if progress.done else "TimedOut" if deadline.expired else "Draining"
-        await context.patch_status({}, Condition("Drained", progress.done, reason, progress.message))
+        reason = "Drained"
+        if not progress.done:
+            reason = "TimedOut" if deadline.expired else "Draining"
+        condition = Condition("Drained", progress.done, reason, progress.message)
+        await context.patch_status({}, condition)
+        # Count a timeout once, when the condition changes, and not on every reconcile.
         if reason == "TimedOut" and (before is None or before["reason"] != reason):
             timed_out.inc()
         logging.getLogger("drainer").info("%s", progress.message)
@@ -47,7 +65,9 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
 
     async with manager:
         nodes = manager.factory.informer(NODES)
-        controller = manager.controller(nodes, reconcile, changed=lambda node: node.metadata.annotations.get(SINCE))
+        # Of all changes to a node, only a change of the annotation starts a reconcile.
+        # The Drainer adds the node to the work queue whenever its drain can continue.
+        controller = manager.controller(nodes, reconcile, changed=drain_since)
         drainer = Drainer(manager.factory, wake=controller.add, metrics=metrics)
         await manager.run()
 

@@ -19,6 +19,7 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 POOL = "hypershift.openshift.io/nodePool"
 SINCE = "example.test/retiring-since"
+KEEP_CORDON = "example.test/cordoned-before-retiring"
 
 
 @frozen
@@ -39,10 +40,18 @@ class NodePool:
 
 
 @frozen
+class NodeSpec:
+    """The part of a node's spec that says whether the node is cordoned."""
+
+    unschedulable: bool = False
+
+
+@frozen
 class Node:
     """A node."""
 
     metadata: Metadata
+    spec: NodeSpec = NodeSpec()
 
 
 async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]) -> None:
@@ -57,11 +66,17 @@ async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awai
         if spec.replicas != 0:
             if since:  # scaled up again
                 drainer.forget(name)
-                await context.patch({"metadata": {"annotations": {SINCE: None}}, "spec": {"unschedulable": None}})
+                # Lift only the cordon that this operator has set.
+                keep = KEEP_CORDON in node.metadata.annotations
+                uncordon = {} if keep else {"spec": {"unschedulable": None}}
+                metadata = {"annotations": {SINCE: None, KEEP_CORDON: None}}
+                await context.patch({"metadata": metadata, **uncordon})
             return None
         if not since:  # stored, so that a restart does not move the deadline
             since = datetime.now(UTC).isoformat()
-            await context.patch({"metadata": {"annotations": {SINCE: since}}})
+            cordoned = "true" if node.spec.unschedulable else None
+            annotations = {SINCE: since, KEEP_CORDON: cordoned}
+            await context.patch({"metadata": {"annotations": annotations}})
         deadline = Deadline.since(datetime.fromisoformat(since), spec.node_drain_timeout)
         progress = await drainer.step(name, deadline=deadline, volume_timeout=spec.node_volume_detach_timeout)
         await context.patch({"metadata": {"annotations": {"example.test/drain": progress.message}}})

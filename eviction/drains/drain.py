@@ -30,6 +30,7 @@ from eviction.metrics import EvictionMetrics
 from eviction.send.evict import CallsApi
 from informer.client.http.api_client import find_api_client
 from informer.core.errors import ApiError
+from informer.core.functions import is_asynchronous
 from informer.core.timers import EARLY
 from informer.informers.factory import InformerFactory
 
@@ -83,6 +84,7 @@ async def drain(
     retry_interval: float | timedelta | None = None,
     dry_run: bool = False,
     on_progress: Callable[[NodeProgress], object] | None = None,
+    on_cordon: Callable[[str], object] | None = None,
     throttle: EvictionThrottle | None = None,
     metrics: EvictionMetrics | None = None,
 ) -> DrainResult:
@@ -114,6 +116,8 @@ async def drain(
             `failed` if a drain would need a person, also for a budget that cannot open by itself or may not be read.
         on_progress: Called, or awaited, when a node's state changes; what it raises ends the drain. By default the state is
             logged at INFO, and again every minute.
+        on_cordon: A plain function that is called once with the name of each node that this call cordons, just before the
+            request is sent. It is not called for a node that was already cordoned, or in a dry run.
         throttle: See `Drainer`.
         metrics: Where to count.
 
@@ -147,9 +151,11 @@ async def drain(
         raise ValueError(f"parallel is a number of nodes, or None for all, not {parallel!r}")
     if not (on_progress is None or callable(on_progress)):
         raise TypeError(f"on_progress is a function that takes a NodeProgress, not {on_progress!r}")
+    if not (on_cordon is None or (callable(on_cordon) and not is_asynchronous(on_cordon))):
+        raise TypeError(f"on_cordon is a plain function that takes a node's name, not {on_cordon!r}")
     clock = asyncio.get_running_loop().time
     deadline = Deadline(limit_seconds(timeout, "timeout"), clock(), clock)
-    run = _Run(Client(api, None, options["request_timeout"]), rules, deadline, on_progress)
+    run = _Run(Client(api, None, options["request_timeout"]), rules, deadline, on_progress, on_cordon)
     await (run.dry_run(names) if dry_run else run.drain(names, parallel or len(names), options))
     result = DrainResult({name: run.latest[name] for name in names})
     if not (result.done or dry_run):
@@ -165,8 +171,10 @@ class _Run:
     rules: Rules
     deadline: Deadline
     on_progress: Callable[[NodeProgress], object] | None
+    on_cordon: Callable[[str], object] | None
     latest: dict[str, NodeProgress] = field(factory=dict)
     cordoned: set[str] = field(factory=set)
+    _announced: set[str] = field(factory=set)
     _woken: defaultdict[str, asyncio.Event] = field(factory=lambda: defaultdict(asyncio.Event))
     _logged_at: dict[str, float] = field(factory=dict)
     _slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(REQUESTS_AT_ONCE))
@@ -186,6 +194,7 @@ class _Run:
         """Cordon all nodes, and drain them. A pod may land on one that is done early, so those are looked at again."""
         async with InformerFactory(self.client.api) as factory:
             drainer = Drainer(factory, wake=lambda name: self._woken[name].set(), nodes=names, **options)
+            drainer._before_cordon = self._announce_cordon  # noqa: SLF001 - not for users
             await run_all(map(self._cordon, names))
             drainer._existed |= self.cordoned  # noqa: SLF001 - not for users
             todo, turns = [name for name in names if name in self.cordoned], asyncio.Semaphore(parallel)
@@ -272,7 +281,13 @@ class _Run:
     async def _cordon_once(self, name: str) -> None:
         node, _ = await requests.read_node(self.client, name)
         if not node.spec.unschedulable:
+            self._announce_cordon(name)
             await requests.set_cordoned(self.client, name, cordoned=True)
+
+    def _announce_cordon(self, name: str) -> None:
+        if self.on_cordon is not None and name not in self._announced:
+            self._announced.add(name)
+            self.on_cordon(name)
 
     async def _server_answers(self) -> bool:
         return bool(self.cordoned) and await self._attempt(partial(self._cordon_once, min(self.cordoned))) is None

@@ -171,6 +171,7 @@ class Drainer:
         )
         self._comebacks, self._replicas = Comebacks(), Replicas()
         self._existed: set[str] = set()  # the nodes that `drain` has cordoned
+        self._before_cordon: Callable[[str], None] = lambda _node: None
         self._ranks = itertools.count()
         self._drains: dict[str, _Drain] = {}
         self._only = None if nodes is None else set(node_names(nodes))
@@ -215,7 +216,8 @@ class Drainer:
         if node not in self._drains:
             state = NodeState(node, self._rules, next(self._ranks), self._now(), self._comebacks, self._replicas)
             volumes = None if self._attachments is None else NodeVolumes(self._attachments, self._now())
-            self._drains[node] = _Drain(state, NodeReader(self._client, state, volumes, node in self._existed))
+            reader = NodeReader(self._client, self._before_cordon, state, volumes, node in self._existed)
+            self._drains[node] = _Drain(state, reader)
         drain, delay = self._drains[node], 0.0
         async with drain.lock:
             drain.woken = False

@@ -59,16 +59,19 @@ async def _run(options: argparse.Namespace) -> int:
         if options.namespace:
             print("warning: -n changes nothing; a drain takes the pods of all namespaces", file=sys.stderr)
         display = _display(options, nodes)
+        our_cordons: set[str] = set()
         try:
             with _warnings_on(display, enabled=not options.verbose):
-                await _drain(client, nodes, options, display)
+                await _drain(client, nodes, options, display, our_cordons)
         except asyncio.CancelledError:
-            await _finish(client, nodes, options, display, interrupted=True)
+            await _finish(client, nodes, options, display, our_cordons, interrupted=True)
             raise
-        return await _finish(client, nodes, options, display, interrupted=False)
+        return await _finish(client, nodes, options, display, our_cordons, interrupted=False)
 
 
-async def _drain(client: Client, nodes: list[str], options: argparse.Namespace, display: Lines) -> None:
+async def _drain(
+    client: Client, nodes: list[str], options: argparse.Namespace, display: Lines, our_cordons: set[str]
+) -> None:
     clock = asyncio.get_running_loop().time
     ends_at = clock() + options.timeout if options.timeout else None
 
@@ -95,6 +98,7 @@ async def _drain(client: Client, nodes: list[str], options: argparse.Namespace, 
                 volume_timeout=options.volume_timeout,
                 dry_run=bool(options.dry_run),
                 on_progress=on_progress,
+                on_cordon=our_cordons.add,
                 # kubectl's dry run on the server asks again until its time is up, and then fails.
                 strict=options.strict or (options.dry_run == "server" and ends_at is not None),
                 parallel=options.parallel,
@@ -155,7 +159,13 @@ def _display(options: argparse.Namespace, nodes: list[str]) -> Lines:
 
 
 async def _finish(
-    client: Client, nodes: list[str], options: argparse.Namespace, display: Lines, *, interrupted: bool
+    client: Client,
+    nodes: list[str],
+    options: argparse.Namespace,
+    display: Lines,
+    our_cordons: set[str],
+    *,
+    interrupted: bool,
 ) -> int:
     """Say what is not drained and what stays cordoned; returns the exit code."""
     states = display.states
@@ -169,23 +179,40 @@ async def _finish(
         if len(nodes) > 1:
             display.say(total(states), sys.stderr)
         if not done:
-            display.say(await _what_stays_cordoned(client, nodes, options), sys.stderr)
+            for line in await _what_stays_cordoned(client, nodes, our_cordons, options):
+                display.say(line, sys.stderr)
     return int(any(state.failed for state in states))
 
 
-async def _what_stays_cordoned(client: Client, nodes: Sequence[str], options: argparse.Namespace) -> str:
-    """Ask the server, since a cordon may have been under way."""
+async def _what_stays_cordoned(
+    client: Client, nodes: Sequence[str], our_cordons: set[str], options: argparse.Namespace
+) -> list[str]:
+    """Return the lines that say which nodes stay cordoned, and how to undo the cordons that this drain has set.
+
+    The nodes are read again, because a cordon request may have been in flight when the drain ended.
+    """
     found: dict[str, Node | None] = {}
     with suppress(TimeoutError):
         async with asyncio.timeout(_LAST_LOOK_SECONDS):
             await _read_nodes(client, nodes, found)
-    cordoned = dict.fromkeys(nodes) | {name: bool(node and node.spec.unschedulable) for name, node in found.items()}
-    if not (names := [name for name in nodes if cordoned[name] is not False]):
-        return "no node is cordoned"
-    cluster = [f"--{flag}={value}" for flag in ("kubeconfig", "context") if (value := getattr(options, flag))]
-    verb = "may be" if None in cordoned.values() else "stay" if len(names) > 1 else "stays"
-    command = shlex.join(["kubectl", "uncordon", *cluster, *names])
-    return f"{count(len(names), 'node')} {verb} cordoned. To undo that, run: {command}"
+    unknown = set(nodes) - found.keys()
+    cordoned = {name for name, node in found.items() if node is not None and node.spec.unschedulable}
+    if not cordoned and not unknown:
+        return ["no node is cordoned"]
+
+    lines = []
+    # Someone else's cordon may be there for a reason, such as a failing disk, so the command must not lift it.
+    if foreign := cordoned - our_cordons:
+        lines.append(f"{count(len(foreign), 'node')} had already been cordoned, not by this drain")
+    ours = [name for name in nodes if name in our_cordons and (name in cordoned or name in unknown)]
+    if not ours:
+        return lines or ["no node is cordoned by this drain"]
+    verb = "stay" if len(ours) > 1 else "stays"
+    if unknown & our_cordons:
+        verb = "may be"
+    cluster = [f"--{flag}={getattr(options, flag)}" for flag in ("kubeconfig", "context") if getattr(options, flag)]
+    command = shlex.join(["kubectl", "uncordon", *cluster, *ours])
+    return [*lines, f"{count(len(ours), 'node')} {verb} cordoned. To undo that, run: {command}"]
 
 
 def _document(state: NodeProgress) -> dict[str, object]:

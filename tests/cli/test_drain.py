@@ -244,6 +244,38 @@ async def test_a_missing_flag(server: Simulation, cli: Cli, flag: str, pod: Any)
     assert last == "1 node stays cordoned. To undo that, run: kubectl uncordon --context=fake n0"
 
 
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        (["n0", "n1"], ["1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
+        (["-l", "pool"], ["1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
+        (["n1"], []),
+        (["n0", "n1", "n9"], []),
+    ],
+)
+async def test_the_cordon_of_someone_else(server: Simulation, cli: Cli, words: list[str], advice: list[str]) -> None:
+    """When an administrator has cordoned a node and the drain fails, it should not advise to uncordon that node."""
+    for node in ("n0", "n1"):
+        server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}, "spec": {"unschedulable": node == "n1"}})
+        server.pod(node, owner="")
+    lines = (await cli("drain", *words)).err.splitlines()
+    assert lines[-1 - len(advice) :] == ["1 node had already been cordoned, not by this drain", *advice]
+
+
+@pytest.mark.parametrize(
+    ("verb", "last"),
+    [
+        ("patch", "1 node may be cordoned. To undo that, run: kubectl uncordon n0"),
+        ("get", "no node is cordoned by this drain"),
+    ],
+)
+async def test_a_server_that_falls_silent(server: Simulation, cli: Cli, verb: str, last: str) -> None:
+    """When the node cannot be read at the end, it should be named only if a cordon request was sent."""
+    server.faults.add(match(verb, NODES), faults.NoAnswer(), times=None)
+    server.later(1, lambda: server.faults.add(match(), faults.NoAnswer(), times=None))
+    assert (await cli("drain", "n0", "--timeout=5s")).err.splitlines()[-1] == last
+
+
 @pytest.mark.parametrize("words", [["n9"], ["--force", "false"], ["--delete-emptydir-data", "0"]])
 async def test_a_node_that_does_not_exist(server: Simulation, cli: Cli, words: list[str]) -> None:
     """When one name is no node's, such as a word that was meant for a flag, it should change nothing, as kubectl does."""

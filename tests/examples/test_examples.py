@@ -101,6 +101,18 @@ async def test_a_volume_that_is_slow(limit: str, seconds: float, caplog: pytest.
     assert [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR] == []
 
 
+async def test_a_pool_keeps_the_cordon_of_someone_else() -> None:
+    """When a node was cordoned before its pool was scaled to zero and up again, it should stay cordoned."""
+    async with retiring(replicas=1) as (server, _):
+        server.budget("web", 0)
+        server.pod("n0")
+        server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
+        for replicas in (0, 1):
+            server.patch(NODEPOOLS, "a", {"spec": {"replicas": replicas}}, namespace="clusters")
+            await asyncio.sleep(10)
+        assert (server.cordoned("n0"), len(server.asked)) == (True, 1)
+
+
 async def test_a_pool_that_is_scaled_up_again() -> None:
     """When a pool needs its node again before that is drained, the node should be uncordoned and stay."""
     async with retiring(replicas=0) as (server, off):
@@ -290,6 +302,30 @@ async def test_one_pass_over_the_cluster() -> None:
             server.delete(program.MAINTENANCES, "unreadable")
             await asyncio.sleep(1)
             assert [server.cordoned(f"n{number}") for number in range(4)] == [True, False, True, False]
+
+
+async def test_a_maintenance_keeps_the_cordon_of_someone_else() -> None:
+    """When a Maintenance ends, it should uncordon only the nodes that the operator itself has cordoned."""
+    program = example("maintenance")
+    program.PassResults = partial(PassResults, clock=asyncio.get_running_loop().time)
+    async with Simulation() as server, server.api_client() as api:
+        server.add_resource(program.MAINTENANCES)
+        nodes = server.nodes(3)
+        for node in nodes:
+            server.patch(NODES, node, {"metadata": {"labels": {"pool": "a"}}, "spec": {"unschedulable": node != "n0"}})
+        spec = {"nodeSelector": {"pool": "a"}, "drainTimeout": "1h"}
+        server.create(program.MAINTENANCES, {"metadata": {"name": "a"}, "spec": spec})
+        async with running(
+            program.run(Manager("test", leader_election=False, api=api, port=None, handle_signals=False))
+        ):
+            await asyncio.sleep(5)
+            server.patch(NODES, "n2", {"spec": {"unschedulable": None}})  # the next cordon is the operator's own
+            await asyncio.sleep(5)
+            assert all(map(server.cordoned, nodes))
+            server.delete(program.MAINTENANCES, "a")
+            await asyncio.sleep(5)
+        assert [server.cordoned(node) for node in nodes] == [False, True, False]
+        assert not any(node["metadata"].get("annotations") for node in server.objects(NODES))
 
 
 def test_the_page_shows_the_example() -> None:

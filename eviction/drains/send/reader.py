@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from typing import Final
 
 from attrs import define, evolve, field
@@ -40,6 +41,7 @@ class NodeReader:
     """
 
     _client: requests.Client
+    _before_cordon: Callable[[str], None]
     state: NodeState
     volumes: NodeVolumes | None = None
     existed: bool = False
@@ -159,6 +161,7 @@ class NodeReader:
             _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
             self.state.node = None
         self.state.comebacks.forget(self.state.name)  # the pods that have come meanwhile came before this cordon
+        self._before_cordon(self.state.name)
         answer = await requests.set_cordoned(self._client, self.state.name, cordoned=True)
         self._cordoned_at.append(_now())
         return answer
