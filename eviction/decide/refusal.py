@@ -23,6 +23,7 @@ from typing import Final
 
 from attrs import frozen
 
+from eviction.decide.pods import PodRef
 from eviction.decide.status import Answer, read_exception
 
 
@@ -206,3 +207,17 @@ def describe_refusal(refusal: Refusal) -> str:
     if text is None:
         return f"{refusal.kind}: {refusal.message}"
     return text.format(budget=f" {refusal.budget}" if refusal.budget else "")
+
+
+def unready_hint(pod: PodRef, refusal: Refusal | None = None) -> str:
+    """Return the advice to append to a pod's reason if the pod is not ready and a PDB blocks it, or else an empty string.
+
+    Args:
+        pod: The pod that was not evicted.
+        refusal: The server's response, or None if the PDB's status already shows that it blocks the eviction.
+    """
+    if pod.ready is not False:
+        return ""
+    if refusal is not None and refusal.kind not in BUDGET_KINDS - {RefusalKind.SEVERAL_BUDGETS}:
+        return ""
+    return "; the pod is not ready: unhealthyPodEvictionPolicy: AlwaysAllow in the budget would let it be evicted"

@@ -13,7 +13,7 @@ from attrs import evolve, frozen
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
-from eviction.decide.refusal import BUDGET_KINDS, Refusal, RefusalKind, describe_refusal
+from eviction.decide.refusal import BUDGET_KINDS, Refusal, RefusalKind, describe_refusal, unready_hint
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
@@ -327,7 +327,9 @@ def _describe(node: Hashable, blocked: Mapping[PodRef, Refusal]) -> str:
     """Return a one-line description of a node's blocked pods, or an empty string if there are none."""
     if not blocked:
         return ""
-    lines = sorted(f"{pod.key} ({describe_refusal(refusal)})" for pod, refusal in blocked.items())
+    lines = sorted(
+        f"{pod.key} ({describe_refusal(refusal)}{unready_hint(pod, refusal)})" for pod, refusal in blocked.items()
+    )
     more = f", and {len(lines) - SHOWN_PODS} more" if len(lines) > SHOWN_PODS else ""
     name = node[0] if isinstance(node, tuple) and node else node  # The key may be (name, uid).
     pods = "pod" if len(lines) == 1 else "pods"

@@ -199,6 +199,8 @@ class NodeState:
         """Move a pod by what it looks like."""
         if known.ref.terminating:
             still_to_ask = known.state in PENDING and self.rules.shortens(known.pod) and not self._skipped(known, now)
+            if still_to_ask:
+                known.earlier_grace_seconds = known.pod.metadata.deletion_grace_period_seconds
             known.move(Event.NO_OBJECTION if still_to_ask else Event.DELETION_SEEN, now)
         # A webhook that takes an eviction over may orphan the pod. Behind a budget's refusal, a person has done it.
         elif not known.attempts.may_take_effect or known.state is State.NEEDS_CONSENT:
@@ -262,8 +264,11 @@ class NodeState:
     def last_call(self, pod: PodState) -> float:
         """Return when a pod has to be evicted, so that it and those that go after it can end before the deadline."""
         after = (one for one in self.pending() if pod.order is Order.ORDINARY and one.order is not Order.ORDINARY)
-        their_grace = max((self.rules.grace(one.pod) for one in after), default=0)
-        return self.ends_at - self.rules.grace(pod.pod) - their_grace - _REMOVAL_SECONDS
+        grace = self.rules.grace(pod.pod) + max((self.rules.grace(one.pod) for one in after), default=0)
+        if self.replicas.others_left_on_time(pod, _REMOVAL_SECONDS):
+            return self.ends_at - grace - _REMOVAL_SECONDS
+        # Pods often outlast their grace period, for example while volumes are unmounted.
+        return self.ends_at - grace - max(grace, _REMOVAL_SECONDS)
 
     def progress(self, now: float) -> NodeProgress:
         """Report the pods. It is never `done`: that takes a fresh list, which is the caller's to know."""

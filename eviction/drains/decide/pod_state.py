@@ -12,7 +12,7 @@ from attrs import define, field
 from eviction.decide.backoff import MAX_REFUSALS
 from eviction.decide.budget import MIN_GAP
 from eviction.decide.pods import PodRef
-from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal, unready_hint
 from eviction.drains.objects import Pod
 from eviction.drains.progress import TERMINATING
 
@@ -172,6 +172,7 @@ class PodState:
         order: When it goes, beside the others.
         retry_at: It is not asked to go before this time.
         grace_ends: When its grace period is over.
+        earlier_grace_seconds: The longer grace period with which it was already terminating when the drain evicted it.
         budgets: The budgets whose headroom it needs, by name, each with the reason why waiting does not open it, if any.
         objection: What a person has to consent to.
         waits_for: Why its budget does not let it go; empty if that is not known.
@@ -186,6 +187,7 @@ class PodState:
     order: Order = Order.ORDINARY
     retry_at: float = -math.inf
     grace_ends: float = math.inf
+    earlier_grace_seconds: int | None = None
     budgets: Mapping[str, str] = field(factory=dict)
     objection: str = ""
     waits_for: str = ""
@@ -228,18 +230,28 @@ class PodState:
         """Why it is still there."""
         refusal, finalizers = self.attempts.refusal, self.pod.metadata.finalizers
         if self.state in LEAVING:
-            return f"{TERMINATING}, with finalizers {' '.join(finalizers)}" if finalizers else TERMINATING
+            text = f"{TERMINATING}, with finalizers {' '.join(finalizers)}" if finalizers else TERMINATING
+            if self.earlier_grace_seconds is not None:
+                text += (
+                    f"; its deletion had already begun with a grace period of {self.earlier_grace_seconds} s,"
+                    " which the kubelet does not shorten: see kubernetes#83916"
+                )
+            return text
         if self.state is State.NEEDS_CONSENT:
             return self.objection
         if self.state is State.SPARED:
             return f"the last ready pod of {self.app[1]} {self.app[2]}: waits for a replacement of the others"
         if refusal is None:
             unanswered = self.attempts.any and self.attempts.kind is None
-            return self.waits_for or ("asked, and may be on its way out" if unanswered else "not tried yet")
+            if self.waits_for:
+                return self.waits_for + unready_hint(self.ref)
+            return "asked, and may be on its way out" if unanswered else "not tried yet"
         if self.waits_for and self.attempts.held_by_budget and not self.attempts.strikes:
-            return self.waits_for
+            return self.waits_for + unready_hint(self.ref)
         has_cause = refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED)
-        return describe_refusal(refusal) + (f": {refusal.message}" if has_cause else "")
+        return (
+            describe_refusal(refusal) + (f": {refusal.message}" if has_cause else "") + unready_hint(self.ref, refusal)
+        )
 
     def on_budgets(self, budgets: Mapping[str, str]) -> None:
         """Note the budgets that it needs now. A refusal by other ones no longer counts."""

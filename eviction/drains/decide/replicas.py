@@ -96,6 +96,11 @@ class Replicas:
         on_its_way = found is None or any(not one.status.unschedulable for one in others)
         return max(gone_by, min(created_by + (_START_SECONDS if on_its_way else 0), halftime))
 
+    def others_left_on_time(self, pod: PodState, margin_seconds: float) -> bool:
+        """Return whether the replicas on other nodes are gone, each within its grace period plus a margin."""
+        left = self._left_elsewhere(pod)
+        return all(one.state is State.GONE and one.since <= one.grace_ends + margin_seconds for one in left)
+
     def _left_elsewhere(self, pod: PodState) -> list[PodState]:
         return [one for one in self._apps.get(pod.app, {}).values() if one.node != pod.node and _is_going(one)]
 

@@ -251,8 +251,7 @@ class Simulation(FakeApiServer):
         ends = virtual.now() + timedelta(seconds=grace)
         meta |= {"deletionTimestamp": f"{ends:%Y-%m-%dT%H:%M:%SZ}", "deletionGracePeriodSeconds": grace}
         self.store(pod)
-        if again:
-            self.later(grace, self.remove, name)
+        if again:  # the kubelet keeps the grace period with which it began (kubernetes#83916)
             return
         self.evicted.append((self.elapsed, pod["spec"]["nodeName"], name))
         self._count(behaviour.app, 1)

@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 import pickle
+import re
 from collections.abc import Callable
 from itertools import groupby
 from typing import Any
@@ -13,7 +14,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError, EvictionMetrics, EvictionThrottle, NodeProgress, cordon, drain, uncordon
+from eviction import DrainError, EvictionMetrics, EvictionThrottle, NodeProgress, cordon, drain, evict_node, uncordon
 from informer import ApiError, Resource
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS, NODES, FakeEvictions, budget
@@ -72,6 +73,21 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
     server.later(4.9, server.pod, "n1", "db")
     await drain(api, nodes)
     assert [time for time, _, _ in server.evicted] == [5, 5]
+
+
+async def test_on_cordon(server: Simulation, api: Any) -> None:
+    """When some nodes are cordoned already, `on_cordon` should hear once of each node that the drain itself cordons."""
+    nodes, heard = server.nodes(3), list[str]()
+    for node in ("n1", "n2"):
+        await cordon(api, node)
+    server.pod("n2", stops_after=9)
+    server.faults.add(match("patch", NODES, name="n0"), BROKEN)
+    await drain(api, nodes, dry_run=True, on_cordon=heard.append)
+    assert heard == []
+    server.faults.add(match("patch", NODES, name="n0"), BROKEN)
+    server.later(5, server.patch, NODES, "n2", {"spec": {"unschedulable": None}})
+    await drain(api, nodes, on_cordon=heard.append)
+    assert heard == ["n0", "n2"]
 
 
 # ---------------------------------------------------------------- done means gone
@@ -274,6 +290,7 @@ async def test_bad_arguments(server: Simulation, api: Any) -> None:
             await drain(api, bad)
     options = {"timeout": "10m", "grace_period": -1, "force": "false", "pod_selector": {"a": "b"}, "on_progress": 1}
     options |= {"parallel": -1, "strict": 1.5, "request_timeout": "5s", "skip_wait_for_delete_timeout": -1}
+    options |= {"on_cordon": asyncio.sleep}
     for name, bad in {**options, "dry_run": "false", "throttle": 30, "metrics": CollectorRegistry()}.items():
         with pytest.raises((TypeError, ValueError), match=name):
             await drain(api, "n0", **{name: bad})
@@ -400,6 +417,36 @@ async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
     server.later(5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 100}})
     await drain(api, "n0")
     assert (server.elapsed, server.refused) == (5.5, 1)
+
+
+@pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
+async def test_pods_that_crash(server: Simulation, api: Any, way: str) -> None:
+    """When a budget blocks a ready pod and two that are not, only those two should get the advice on `AlwaysAllow`."""
+    ready, *crashing = [server.pod(node) for node in server.nodes(1) * 3]
+    for pod in crashing:
+        server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    closed = budget("web", {"app": "web"}, allowed=0, healthy=1, expected=3)
+    closed["status"]["desiredHealthy"] = 2
+    server.create(BUDGETS, closed)
+    if way == "without reading budgets":
+        server.forbid(BUDGETS)
+    if way == "dry run":
+        text = str(await drain(api, "n0", dry_run=True))
+    elif way == "evict_node":
+        text = (await evict_node(api, "n0", server.objects(PODS), throttle=EvictionThrottle())).message
+    else:
+        text = str(await failure(api, "n0", timeout=10))
+    reasons = dict(re.findall(r"default/(\S+) \((disruption budget web allows no disruption.*?)\)", text))
+    advice = "; the pod is not ready: unhealthyPodEvictionPolicy: AlwaysAllow in the budget would let it be evicted"
+    assert [reasons[pod] for pod in crashing] == [reasons[ready] + advice] * 2
+
+
+async def test_a_pod_that_crashes_behind_a_webhook(server: Simulation, api: Any) -> None:
+    """When a webhook denies the eviction of a pod that is not ready, no change of a budget should be advised."""
+    pod = server.pod(*server.nodes(1))
+    server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    server.evictions.deny("later")
+    assert str(await failure(api, "n0", timeout=10)).endswith("denied the request: later)")
 
 
 async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> None:

@@ -185,7 +185,7 @@ async def test_one_replica_stays_ready(
         (("", None), {}, 12),
         (("spare", None), {}, 72),
         (("spare", None), {"timeout": 100}, 50),
-        (None, {"timeout": GRACE + 9}, 4),
+        (None, {"timeout": 2 * GRACE + 4}, 4),
         (None, {"keep_one_ready": False}, 0),
     ],
     ids=["none", "no place", "never ready", "half the timeout", "time for the grace period", "turned off"],
@@ -206,23 +206,44 @@ async def test_a_replacement_that_does_not_come(
     ("grace", "stops_after", "options", "asked_at"),
     [
         (30, 15, {"timeout": 20}, 0),
-        (30, 30, {"timeout": 50}, 15),
-        (120, 110, {"timeout": 200}, 75),
-        (120, 10, {"timeout": 20, "grace_period": 10}, 5),
-        (30, 30, {"timeout": 80, "last": "app=storage"}, 15),
+        (30, 30, {"timeout": 75}, 15),
+        (120, 110, {"timeout": 315}, 75),
+        (120, 10, {"timeout": 25, "grace_period": 10}, 5),
+        (30, 30, {"timeout": 135, "last": "app=storage"}, 15),
     ],
-    ids=["less than the grace period", "a little more", "a long grace period", "that of the drain", "a pod after it"],
+    ids=["less than the grace period", "over twice that", "a long grace period", "that of the drain", "a pod after it"],
 )
 async def test_a_tight_timeout(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
-    """When the timeout is enough for one round of terminations but not for two, the last replica should go in time."""
+    """When the timeout is tight, the last replica should go while twice its grace period is left."""
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=moves_to, grace=grace, terminationGracePeriodSeconds=grace)
     if "last" in options:
         server.pod("n1", "storage", stops_after=GRACE)
     await drain(api, ["n0", "n1"], **options)
     assert [at for at, _ in server.asked][:2] == [0, pytest.approx(asked_at)]
+
+
+@pytest.mark.parametrize(
+    ("grace", "stops_after", "limit", "asked_at"), [(30, 36, 60, 0), (30, 45, 90, 30), (30, 38, 80, 20), (1, 5, 8, 2)]
+)
+async def test_pods_that_outlast_their_grace_period(
+    server: Simulation,
+    api: Any,
+    *,
+    grace: int,
+    stops_after: int,
+    limit: int,
+    asked_at: int,
+) -> None:
+    """When pods need longer than their grace period and the replacement is slow, the drain should still end in time."""
+    for name in server.nodes(2):
+        server.pod(
+            name, stops_after=stops_after, moves_to=("spare", 300), grace=grace, terminationGracePeriodSeconds=grace
+        )
+    await drain(api, ["n0", "n1"], timeout=limit)
+    assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
 async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
@@ -354,11 +375,14 @@ async def test_a_dry_run_as_a_gate(
 async def test_a_pod_that_is_terminating_already(
     server: Simulation, api: Any, grace_period: int | None, asked: int
 ) -> None:
-    """When a terminating pod has a longer grace period than the drain, that should be shortened, without `force`."""
-    server.delete(PODS, server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None))
-    with suppress(TimeoutError):
-        await asyncio.wait_for(drain(api, "n0", grace_period=grace_period), 40)
-    assert (len(server.asked), len(server.removed)) == (asked, asked)
+    """When a terminating pod has a longer grace period than the drain, it should be evicted, and a timeout explained."""
+    pod = server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None)
+    server.delete(PODS, pod)
+    error = str(await failure(api, "n0", grace_period=grace_period, timeout=40))
+    stored = server.get(PODS, pod)["metadata"]["deletionGracePeriodSeconds"]
+    assert (len(server.asked), stored) == (asked, grace_period or 3600)
+    assert f"1 pod not gone yet: default/{pod} (terminating" in error
+    assert ("a grace period of 3600 s, which the kubelet does not shorten" in error) is bool(asked)
 
 
 async def test_disable_eviction(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
