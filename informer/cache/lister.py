@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Collection, ItemsView, Iterator, KeysView, Mapping, Sequence, ValuesView
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar, overload
 
 from informer.cache.state import IndexData, State
 from informer.cache.store import Cache
@@ -16,6 +16,9 @@ from informer.core.selectors import compile_label_selector, require_selector
 from informer.listerwatcher.protocol import Item
 
 T = TypeVar("T")
+Default = TypeVar("Default")
+
+NO_DEFAULT: Any = object()
 
 
 class Lister(Generic[T]):
@@ -73,17 +76,27 @@ class Lister(Generic[T]):
         """True if what is not found here does not exist: synced, nothing withheld, every item with a usable key."""
         return self._only.complete if self._only else all(cache.complete for cache in self._followed().values())
 
-    def get(self, name: str, *, namespace: str = "") -> T:
-        """One object.
+    @overload
+    def get(self, name: str, *, namespace: str = "") -> T: ...
+    @overload
+    def get(self, name: str, default: Default, *, namespace: str = "") -> T | Default: ...
+    def get(self, name: str, default: Any = NO_DEFAULT, *, namespace: str = "") -> Any:
+        """Return one object from the cache.
 
         Args:
-            name: its name, or its key without a `namespace`: `get(obj.key)` is client-go's `GetByKey`.
-            namespace: empty when cluster-scoped.
+            name: The object's name. If `namespace` is omitted, this may be the key `namespace/name`, so `get(obj.key)`
+                is client-go's `GetByKey`.
+            default: The value to return if the object does not exist. Unlike `dict.get`, this method raises if the
+                object does not exist and no default is given.
+            namespace: The object's namespace. Omit it for a cluster-scoped object.
 
         Raises:
-            NotFoundError: there is none (a KeyError).
-            QuarantinedError: it exists and cannot be read (no KeyError: absent and unreadable are different facts).
-            NotSyncedError: before the first sync.
+            NotFoundError: The object does not exist, and no default was given. This is a `KeyError`.
+            QuarantinedError: The object exists but is quarantined. This is raised even if a default was given, and it
+                is not a `KeyError`, so that callers cannot mistake an invalid object for a deleted one.
+            NotSyncedError: The cache has not synced yet.
+            NotFollowedError: The informer watches a list of namespaces that does not include this one.
+            TypeError: The call looks like `get(namespace, name)`.
         """
         key = make_key(namespace, name)
         only = self._only
@@ -97,8 +110,17 @@ class Lister(Generic[T]):
             quarantined = state.quarantined.get(key)
             if quarantined is not None:
                 raise QuarantinedError(quarantined.withheld.entry)
-        hint = "; it is namespaced: say get(name, namespace=…)" if self._resource.namespaced and "/" not in key else ""
-        raise NotFoundError(f"no {self._resource} {key!r} in the cache{hint}")
+        lacks_namespace = self._resource.namespaced and "/" not in key
+        hint = "; it is namespaced: say get(name, namespace=…)" if lacks_namespace else ""
+        if default is NO_DEFAULT:
+            raise NotFoundError(f"no {self._resource} {key!r} in the cache{hint}")
+        if lacks_namespace and isinstance(
+            default, str
+        ):  # `get("shop", "web")` would return "web" as if it were the object
+            raise TypeError(
+                f"the second argument of get() is a default, and {key!r} is no key of {self._resource}{hint}"
+            )
+        return default
 
     def list(
         self, *, namespace: str | None = None, label_selector: str = "", require_complete: bool = False

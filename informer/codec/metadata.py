@@ -16,6 +16,7 @@ from informer.codec.raw_json import DECODE_ERRORS, MAX_DEPTH, loosely, text_of, 
 
 _ABSENT = Raw(b"")
 _NO_LABELS: Mapping[str, str] = {}
+_IDENTITY_FIELDS = ("name", "namespace", "uid", "resource_version")
 
 
 class ReadOnlyDict(dict[str, str]):
@@ -51,10 +52,25 @@ class OwnerReference(Struct, gc=False, frozen=True):
     controller: bool = False
 
 
-class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):
-    """The part of an object's metadata that caches and controllers ask for. Absent and null read as empty.
+class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW1641 - its labels are not hashable
+    """The commonly used fields of an object's `metadata`. A field that is absent or null has its empty default.
 
-    It is kept and handed to every reader, so nothing in it can be changed.
+    An instance is immutable, because all readers of the cached object share it. `==` and `repr` leave out `name`,
+    `namespace`, `uid` and `resource_version`, so `old.metadata == new.metadata` is true after an update that changed
+    only the status.
+
+    Attributes:
+        generation: The generation of the desired state, or 0 if the object has none.
+        creation_timestamp: When the object was created, as an RFC 3339 string.
+        deletion_timestamp: The deletion timestamp as an RFC 3339 string, or None unless the object is terminating.
+        labels: The labels, as a read-only dict.
+        annotations: The annotations, as a read-only dict.
+        finalizers: The names of the finalizers.
+        owner_references: The references to the object's owners.
+        name: The object's name.
+        namespace: The object's namespace, or an empty string if the object is cluster-scoped.
+        uid: The object's UID.
+        resource_version: The object's `resourceVersion`.
     """
 
     generation: int = 0
@@ -64,13 +80,30 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):
     annotations: Mapping[str, str] = {}
     finalizers: tuple[str, ...] = ()
     owner_references: tuple[OwnerReference, ...] = ()
+    name: str = ""
+    namespace: str = ""
+    uid: str = ""
+    resource_version: str = ""
 
     def __post_init__(self) -> None:
         force_setattr(self, "labels", ReadOnlyDict(self.labels))
         force_setattr(self, "annotations", ReadOnlyDict(self.annotations))
 
+    def __eq__(self, other: object) -> bool:
+        if type(self) is ObjectMeta and type(other) is ObjectMeta:
+            return self._compared_fields() == other._compared_fields()
+        return super().__eq__(other)
+
+    def __ne__(self, other: object) -> bool:  # a Struct does not derive `!=` from `__eq__`
+        return not self == other
+
+    def _compared_fields(self) -> dict[str, Any]:
+        """Return the fields that `==` compares and `repr` shows. For a subclass, such as `Metadata`, that is all of them."""
+        ignored = _IDENTITY_FIELDS if type(self) is ObjectMeta else ()
+        return {name: getattr(self, name) for name in self.__struct_fields__ if name not in ignored}
+
     def __rich_repr__(self) -> list[tuple[str, Any]]:
-        shown = {name: getattr(self, name) for name in self.__struct_fields__}
+        shown = self._compared_fields()
         # Annotations by name only: kubectl keeps the whole of a Secret in one of them.
         return list((shown | {"annotations": [*self.annotations]}).items())
 
@@ -85,7 +118,7 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):
 
 def _elsewhere(name: str) -> str:
     snake = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in name)
-    if snake in {"name", "namespace", "uid", "resource_version"}:
+    if snake in _IDENTITY_FIELDS:
         return f"obj.{snake}"
     if snake in ObjectMeta.__struct_fields__:
         return f"obj.metadata.{snake}"
@@ -252,6 +285,10 @@ def _salvage_metadata(raw: bytes) -> ObjectMeta:
             for o in (owners if isinstance(owners, list) else ())
             if isinstance(o, dict)
         ),
+        name=text_of(meta.get("name")),
+        namespace=text_of(meta.get("namespace")),
+        uid=text_of(meta.get("uid")),
+        resource_version=text_of(meta.get("resourceVersion")),
     )
 
 

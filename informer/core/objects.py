@@ -21,15 +21,15 @@ __all__ = ["KubeObject", "ObjectMeta", "OwnerReference", "content_digest", "desc
 
 # Attributes that other clients have, and what to write instead.
 _ELSEWHERE = {
+    spelling: f"obj.metadata.{name}"
+    for name, camel in zip(ObjectMeta.__struct_fields__, ObjectMeta.__struct_encode_fields__, strict=True)
+    for spelling in (name, camel)
+} | {
     "meta": "obj.metadata (labels, annotations, finalizers, …); name, namespace and uid are on the object itself",
     "body": "obj.to_dict()",
     "terminating": "obj.metadata.deletion_timestamp, which is None unless it is being deleted",
     "api_version": "obj['apiVersion']",
     "resourceVersion": "obj.resource_version",
-} | {
-    spelling: f"obj.metadata.{name}"
-    for name, camel in zip(ObjectMeta.__struct_fields__, ObjectMeta.__struct_encode_fields__, strict=True)
-    for spelling in (name, camel)
 }
 
 
@@ -146,6 +146,9 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
 
     def __eq__(self, other: object) -> bool:
         return self.raw == other.raw if isinstance(other, KubeObject) else NotImplemented
+
+    def __ne__(self, other: object) -> bool:  # a Struct does not derive `!=` from `__eq__`
+        return not self == other
 
     def __hash__(self) -> int:
         return hash(self.raw)

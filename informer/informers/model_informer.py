@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from informer.cache.delta_queue import DeltaQueue
-from informer.cache.lister import Index, Lister
+from informer.cache.lister import NO_DEFAULT, Index, Lister
 from informer.cache.state import Delta
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.functions import is_asynchronous
@@ -50,8 +50,8 @@ def _of_instance(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 class _Instances(Lister[Any]):
-    def get(self, name: str, *, namespace: str = "") -> Any:
-        return super().get(name, namespace=namespace).instance
+    def get(self, name: str, default: Any = NO_DEFAULT, *, namespace: str = "") -> Any:
+        return instance_of(super().get(name, default, namespace=namespace))
 
     def list(self, **selection: Any) -> Sequence[Any]:
         return [stored.instance for stored in super().list(**selection)]

@@ -313,3 +313,22 @@ async def test_namespaces_that_begin_alike() -> None:
         ["a"],
         [],
     )
+
+
+async def test_get_with_a_default():
+    """When `get` has a default, it should return it for an absent object, and for no other."""
+    _, lister = await filled()
+    assert lister.get("n1/a", None) is lister["n1/a"]
+    assert lister.get("n1/none", None) is None
+    assert lister.get("none", default="unknown", namespace="n1") == "unknown"
+    with pytest.raises(QuarantinedError):
+        lister.get("n2/broken", None)
+    with pytest.raises(NotSyncedError):
+        lister_of(Bench()).get("n1/a", None)
+
+
+async def test_get_with_namespace_and_name():
+    """When namespace and name are passed by position, `get` should not return the name as a default."""
+    _, lister = await filled()
+    with pytest.raises(TypeError, match=r"is a default.*get\(name, namespace=…\)"):
+        lister.get("n1", "a")

@@ -17,6 +17,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from informer import Metadata
 from informer.client.decoder import ItemDecoder
 from informer.core.objects import KubeObject, ObjectMeta, content_digest, make_key, same_content
 from informer.listerwatcher.protocol import Deleted, Item
@@ -265,10 +266,6 @@ def test_meta() -> None:
 @pytest.mark.parametrize(
     ("name", "hint"),
     [
-        ("name", "obj.name"),
-        ("namespace", "obj.namespace"),
-        ("uid", "obj.uid"),
-        ("resource_version", "obj.resource_version"),
         ("resourceVersion", "obj.resource_version"),
         ("ownerReferences", "obj.metadata.owner_references"),
         ("deletionTimestamp", "obj.metadata.deletion_timestamp"),
@@ -277,12 +274,36 @@ def test_meta() -> None:
     ],
 )
 def test_attribute_that_is_not_in_the_metadata(name: str, hint: str) -> None:
-    """When somebody writes `obj.metadata.name`, as with other clients, the error should say where it is."""
+    """When somebody writes `obj.metadata.managed_fields`, as with other clients, the error should say where it is."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "managedFields": []}}')
     with pytest.raises(AttributeError, match=re.escape(f"ObjectMeta has no attribute {name!r}; read {hint}")):
         getattr(obj.metadata, name)
     assert not hasattr(obj.metadata, name)
     eval(hint, {"obj": obj})
+
+
+@pytest.mark.parametrize("labels", [{"app": "web"}, 7], ids=["well-formed", "with malformed labels"])
+def test_identity_in_the_metadata(labels: object) -> None:
+    """When somebody reads `obj.metadata.name` and its siblings, as with other clients, they should be the object's."""
+    fields = {"name": "a", "namespace": "shop", "uid": "u", "resourceVersion": "7", "labels": labels}
+    meta = KubeObject.parse(compact({"metadata": fields})).metadata
+    assert (meta.name, meta.namespace, meta.uid, meta.resource_version) == ("a", "shop", "u", "7")
+
+
+def test_metadata_is_compared_without_its_identity() -> None:
+    """When an update changes only the version, the metadata should stay equal: programs filter updates that way."""
+    old, new, labelled = (
+        KubeObject.parse(compact({"metadata": {"name": "a", "resourceVersion": version, "labels": labels}})).metadata
+        for version, labels in [("1", {}), ("2", {}), ("2", {"app": "web"})]
+    )
+    assert (old == new, old != new) == (True, False)
+    assert (new == labelled, new != labelled) == (False, True)
+    assert (Metadata(name="a") == Metadata(name="b"), Metadata(name="a") != Metadata(name="b")) == (False, True)
+
+
+def test_inequality() -> None:
+    """When two objects have the same bytes, `!=` should be false."""
+    assert (KubeObject.parse(compact(POD)) != KubeObject.parse(compact(POD))) is False
 
 
 def test_what_python_asks_for_itself() -> None:

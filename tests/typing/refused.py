@@ -94,7 +94,6 @@ async def informers(api: ApiClient) -> None:
         pods.add_handler(wants_objects)  # type: ignore[call-arg, arg-type]  # which of the five?
         pods.add_index("name", lambda pod: pod.nmae)  # type: ignore[attr-defined]
         pods.add_index("ready", lambda pod: [True])  # type: ignore[list-item]  # values are strings
-        pods.lister.get("team-a", "web")  # type: ignore[call-arg]  # the namespace is a keyword
         pods.lister.list("team-a")  # type: ignore[call-arg]
         await pods.wait_for_version("7")  # type: ignore[call-arg]  # never without a timeout
         health: Health = pods.health

@@ -152,6 +152,7 @@ async def main(api: CallsApi) -> None:
         await factory.wait_for_sync(timeout=30)
         try:
             assert_type(pools.lister.get("pool-a", namespace="clusters"), NodePool)
+            assert_type(pools.lister.get("clusters/pool-a", None), NodePool | None)
         except QuarantinedError as error:
             print(error.entry.problems)
         except NotFoundError:
