@@ -42,7 +42,9 @@ ELSEWHERE = {
     "README: print_drain_timeout": "tests/test_readme.py",
     **dict.fromkeys(RECIPES, "tests/docs/recipes.py"),
     "tutorial: *": "tests/docs/test_tutorial.py",
-    "writes: deploy": "tests/real/test_moving_in_real.py",
+    "howto/autoscaler: deploy": "tests/real/test_moving_in_real.py",
+    "howto/field-ownership: *": "tests/real/test_field_ownership_page_real.py",
+    "howto/shared-object: *": "tests/docs/test_writes.py",
     "writes: *": "tests/docs/test_writes.py",
     "eviction: run": "tests/examples/test_examples.py",
     "howto/certificates: renew": "tests/security/renewing.py",
@@ -152,7 +154,7 @@ async def _(names: dict[str, Any]) -> None:
         await running
 
 
-@scenario("controller: application")
+@scenario("howto/embed: application")
 async def _(names: dict[str, Any]) -> None:
     runs: list[str] = []
 
@@ -201,20 +203,20 @@ async def _(names: dict[str, Any]) -> None:
         await running
 
 
-@scenario("controller: follow_themes")
+@scenario("controller: watch_themes")
 async def _(names: dict[str, Any]) -> None:
     runs = Calls()
     async with websites() as (server, _api), managing(server.api_client()) as manager:
         server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}, "spec": {"theme": "dark"}})
         controller = manager.controller(manager.factory.informer(WEBSITES), runs)
-        names["follow_themes"](controller, manager.factory.informer(CONFIG_MAPS))
+        names["watch_themes"](controller, manager.factory.informer(CONFIG_MAPS))
         await asyncio.sleep(1)
         server.create(CONFIG_MAPS, {"metadata": {"name": "dark", "namespace": "shop"}})
         await asyncio.sleep(1)
     assert sorted(runs) == ["shop/a", "shop/b", "shop/b"]
 
 
-@scenario("controller: release_domain")
+@scenario("howto/finalizers: release_domain")
 async def _(names: dict[str, Any]) -> None:
     names["domains"].add("a.test")
     async with websites() as (server, _api), managing(server.api_client()) as manager:
@@ -227,7 +229,7 @@ async def _(names: dict[str, Any]) -> None:
     assert names["domains"] == set()
 
 
-@scenario("controller: list_domains")
+@scenario("howto/singleton: list_domains")
 async def _(names: dict[str, Any]) -> None:
     async with websites() as (server, _api), managing(server.api_client()) as manager:
         names["list_domains"](manager, manager.factory.informer(WEBSITES))
@@ -237,11 +239,11 @@ async def _(names: dict[str, Any]) -> None:
         assert server.get(CONFIG_MAPS, "domains", namespace="ops")["data"] == {"all": "a.test b.test"}
 
 
-@scenario("controller: follow_deploys")
+@scenario("controller: consume_deploys")
 async def _(names: dict[str, Any]) -> None:
     runs, deployed = Calls(), asyncio.Queue[str]()
     async with websites() as (server, _api), managing(server.api_client()) as manager:
-        names["follow_deploys"](manager, manager.controller(manager.factory.informer(WEBSITES), runs), deployed)
+        names["consume_deploys"](manager, manager.controller(manager.factory.informer(WEBSITES), runs), deployed)
         await asyncio.sleep(1)
         deployed.put_nowait("shop/a")
         await asyncio.sleep(1)
@@ -348,6 +350,20 @@ async def _(names: dict[str, Any]) -> None:
         await asyncio.sleep(30)
         assert (await names["evict_once"](api, "node-1", pods.lister.list())).delay is None
         assert evictions.evicted == ["shop/web-1"]
+
+
+@scenario("howto/drain-dry-run: drain_where_possible")
+async def _(names: dict[str, Any]) -> None:
+    async with cluster() as (server, _):
+        evictions = FakeEvictions(server)
+        for name in ("node-1", "node-2"):
+            server.create(NODES, {"metadata": {"name": name}})
+        server.create(PODS, {"metadata": {"name": "unmanaged", "namespace": "shop"}, "spec": {"nodeName": "node-1"}})
+        names["informer"] = SimpleNamespace(connect=server.api_client)
+        await names["drain_where_possible"](["node-1"])  # no node passes, so the second call gets an empty list
+        await names["drain_where_possible"](["node-1", "node-2"])
+        assert evictions.evicted == ["shop/web-2"]
+        assert [bool(node.get("spec", {}).get("unschedulable")) for node in server.objects(NODES)] == [False, True]
 
 
 @scenario("eviction: operate")

@@ -1,16 +1,17 @@
-"""The programs of the page on writes do what it says."""
+"""Run the examples of writes.md and howto/shared-object.md, and check that they do what the pages say."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 
+import pytest
 import pytest_asyncio
 
+from informer.resources import DEPLOYMENTS
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, once, operating, owners, website
-from tests.docs.pages import program
-
-DEPLOYMENTS = program("writes", "make_room")["DEPLOYMENTS"]
+from tests.docs.pages import page, program, tables
 
 
 @pytest_asyncio.fixture
@@ -24,7 +25,7 @@ async def test_publish(server):
     """When the first program runs, the Website should own a ConfigMap and have a status."""
     await once(server, program("writes", "publish")["publish"])
     assert owners(server.get(CONFIG_MAPS, "a", namespace="shop")) == ["a"]
-    assert server.objects(WEBSITES)[0]["status"]["url"] == "https://a.test"
+    assert server.objects(WEBSITES)[0]["status"]["domain"] == "a.test"
 
 
 async def test_add_alias(server):
@@ -51,25 +52,29 @@ async def test_make_room(server):
     ]
 
 
-async def test_routes_and_shares(server):
-    """When one of two Websites is deleted, its route and its share should go, and the other's stay."""
+async def test_shared_object(server):
+    """When one of two Websites is deleted, it should remove only its own key from the shared ConfigMap."""
     server.create(WEBSITES, website("b"))
-    names = program("writes", "remove_route") | program("writes", "leave")
+    names = program("howto/shared-object", "remove_entry")
 
-    def both(first, second):
-        async def call(obj, context):
-            await names[first](obj, context)
-            await names[second](obj, context)
+    def add_finalizer(_manager, controller):
+        controller.finalizer("example.test/f", names["remove_entry"])
 
-        return call
-
-    finalize = both("remove_route", "leave")
-    async with operating(server, both("add_route", "enter"), lambda _, one: one.finalizer("example.test/f", finalize)):
+    async with operating(server, names["add_entry"], add_finalizer):
         await asyncio.sleep(1)
-        assert len(server.objects(CONFIG_MAPS)) == 3
+        assert server.get(CONFIG_MAPS, "index", namespace="shop")["data"] == {"a": "a.test", "b": "b.test"}
         server.delete(WEBSITES, "a", namespace="shop")
         await asyncio.sleep(1)
-    found = {
-        (one["metadata"]["namespace"], one["metadata"]["name"]): one["data"] for one in server.objects(CONFIG_MAPS)
-    }
-    assert found == {("gateway", "shop.b"): {"domain": "b.test"}, ("shop", "index"): {"b": "b.test"}}
+    assert server.get(CONFIG_MAPS, "index", namespace="shop")["data"] == {"b": "b.test"}
+
+
+@pytest.mark.parametrize(("call", "ports"), tables(page("writes"))["Status"])
+async def test_status_table(server, call, ports):
+    """When a call from the table of status patches is made, it should leave the ports that the table shows."""
+
+    async def reconcile(_website, context):
+        await context.patch_status({"ports": {"http": 80}})
+        await eval(call.strip("`"), {"patch_status": context.patch_status})
+
+    await once(server, reconcile)
+    assert server.objects(WEBSITES)[0]["status"]["ports"] == json.loads(ports.strip("`"))

@@ -36,7 +36,7 @@ async def pool(core: Cluster) -> Pool:
 
 async def account(cluster: Cluster, *more: dict[str, Any], without: str = "") -> Any:
     """A client with the rights that the page names, except the rows of some resources."""
-    rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["Rights"]]
+    rows = [[re.findall(r"`(.*?)`", cell) for cell in row] for row in tables(page("eviction"))["RBAC permissions"]]
     rules = [
         {"apiGroups": row[0] or [""], "resources": row[1], "verbs": row[2]}
         for row in rows
