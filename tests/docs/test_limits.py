@@ -1,4 +1,4 @@
-"""The page of limits is true: every number on it is the one in the code."""
+"""Check that every default in the tables of limits.md is the value in the code."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from informer.cache import backoff, reflector_state
 from informer.client.http import batching, body
 from informer.codec import raw_json
 from informer.controller import Backoff, LeaderElector, Manager
+from informer.controller.run import SEEN_SECONDS
 from informer.controller.writes import history
 from informer.degraded import quarantine_log
 from informer.informers import waiting
@@ -41,7 +42,7 @@ def default(function: Callable[..., Any], name: str) -> Any:
 
 
 def silence() -> float:
-    """The `deadline` of an informer's connection, which decides about `stale`."""
+    """Return the seconds without contact after which an informer reports `stale`."""
 
     async def look() -> float:
         async with SharedInformer(FakeListerWatcher(PODS)) as informer:
@@ -52,14 +53,14 @@ def silence() -> float:
 
 
 def for_humans() -> tuple[str, float]:
-    """The kinds of refusals that only a human can end, and the pause after one."""
+    """Return the kinds of rejection that need intervention, and the retry interval after them."""
     wait_after = EvictionThrottle()._policy.wait_after
     (wait,) = {wait_after(eviction.Refusal(kind, ""), 1)[0] for kind in NEEDS_HUMAN}
     return ", ".join(sorted(f"`{kind}`" for kind in NEEDS_HUMAN)), wait
 
 
 def overload() -> tuple[float, float]:
-    """The first and the longest pause of a server that names none."""
+    """Return the first and the longest backoff for an overloaded server that sends no Retry-After."""
     pause = OverloadPause()
     refusal = eviction.Refusal(eviction.RefusalKind.OVERLOADED, "")
     pauses, now = [], 0.0
@@ -70,69 +71,93 @@ def overload() -> tuple[float, float]:
     return pauses[0], max(pauses)
 
 
+WATCH_FAILS_AFTER_END = timeouts.WATCH_OVERDUE + reflector_state.SHORTEST_RENEWAL_SECONDS + timeouts.WATCH_GRACE
+REJECTIONS = ", ".join(map(str, sorted(waiting._REFUSALS)))
+
 EXPECTED: dict[str, dict[str, str]] = {
-    "Asking the server": {
-        "objects in a page of a LIST": f"{reflector_state.PAGE_SIZE}",
-        "delay after a failure": f"{DELAYS.base:g} s doubling to {DELAYS.cap:g} s, each plus a random 0-100 % of itself",
-        "Retry-After of the server": f"a floor under the delay, at most {backoff.RETRY_AFTER_CAP:g} s",
-        "starts of a LIST or WATCH, per informer": f"{LIMITER.burst} at once, then one every {LIMITER.period:g} s",
-        "a connection for a LIST or WATCH": f"{timeouts.CONNECT:g} s",
-        "a whole page of a LIST": f"{OPTIONS.request_timeout:g} s",
-        "until a WATCH is open": f"{OPTIONS.request_timeout:g} s",
-        "silence in a streaming list, before a LIST replaces it": "{:g} s; with `auto` {:g} s".format(
-            *(timeouts.stream_silence(way, OPTIONS.request_timeout) for way in ("stream", "auto"))
+    "API requests": {
+        "Connect timeout for a list or watch": f"{timeouts.CONNECT:g} s",
+        "Timeout for one page of a list": f"{OPTIONS.request_timeout:g} s",
+        "Timeout for establishing a watch": f"{OPTIONS.request_timeout:g} s",
+        "Timeout for reading or writing one object": f"{timeouts.ONE_OBJECT:g} s",
+        "Timeout for writing an Event": f"{timeouts.EVENT:g} s",
+        "Backoff after a failed list or watch": f"{DELAYS.base:g} s, doubling up to {DELAYS.cap:g} s, "
+        "plus up to 100 % jitter",
+        "Longest `Retry-After` that is honored": f"{backoff.RETRY_AFTER_CAP:g} s",
+        "Rate limit for starting lists and watches, per informer": f"a burst of {LIMITER.burst}, "
+        f"then one every {LIMITER.period:g} s",
+        "Rejections in a row after which `wait_for_sync` raises": f"{waiting._MAX_REFUSALS} "
+        f"(status {REJECTIONS}; also 404 if there is no timeout)",
+    },
+    "Lists and watches": {
+        "Page size of a list": f"{reflector_state.PAGE_SIZE} objects",
+        "Periodic relist": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
+        "Duration of a watch": f"random, between {OPTIONS.watch_timeout:g} and {2 * OPTIONS.watch_timeout:g} s",
+        "A silent streaming list falls back to a paginated list after": (
+            f"{timeouts.stream_silence('stream', OPTIONS.request_timeout):g} s, "
+            f'or {timeouts.stream_silence("auto", OPTIONS.request_timeout):g} s with `initial_list="auto"`'
         ),
-        "silence in a WATCH, before it gets a new connection": f"{timeouts.WATCH_SILENCE:g} s, and "
-        f"{1 / timeouts.RENEWALS_PER_SECOND:g} s for each other watch of the client",
-        "silence in a WATCH, before it is an error": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, if they came at a "
-        f"steady pace; else about {timeouts.WATCH_OVERDUE + reflector_state.SHORTEST_RENEWAL_SECONDS + timeouts.WATCH_GRACE:g} s after its end was due",
-        "reading or writing one object": f"{timeouts.ONE_OBJECT:g} s; an Event {timeouts.EVENT:g} s",
-        "length of a WATCH": f"{OPTIONS.watch_timeout:g} to {2 * OPTIONS.watch_timeout:g} s, at random",
-        "all objects are listed again": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
-        "one object, one line of a watch": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
-        "one answer to a LIST; beyond it, smaller ones are asked for": f"{body.PAGE_BYTES // MIB} MiB",
-        "nesting of one object; a deeper one is withheld": f"{raw_json.MAX_DEPTH} levels",
-        "a busy watch is read in batches (Linux 4.18 or newer)": f"from {batching.BUSY_RATE} events a second; "
-        f"{batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB at most",
-        "the cache calls itself `stale`": f"after {silence():g} s of silence",
-        "`on_unhealthy` is called": f"after {OPTIONS.unhealthy_after:g} s without a confirmation",
-        "`wait_for_sync` gives up": f"after {waiting._MAX_REFUSALS} refusals in a row "
-        f"({', '.join(map(str, sorted(waiting._REFUSALS)))}; without a timeout 404, too)",
+        "A silent watch is reopened after": f"{timeouts.WATCH_SILENCE:g} s, "
+        f"plus {1 / timeouts.RENEWALS_PER_SECOND:g} s for each other watch on the same client",
+        "A silent watch counts as failed after": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks if bookmarks were "
+        f"regular, or else about {WATCH_FAILS_AFTER_END:g} s past its scheduled end",
+        "Health becomes `stale` after": f"{silence():g} s without contact",
+        "`on_unhealthy` is called after": f"{OPTIONS.unhealthy_after:g} s without contact",
+        "A busy watch is read in batches (Linux 4.18 or newer)": f"from {batching.BUSY_RATE} events per second, "
+        f"in batches of up to {batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB",
     },
-    "Dead connections": {f"{count:,}": f"{timeouts.watch_silence(count - 1):.0f} s" for count in (1, 60, 1000)},
+    "Sizes": {
+        "Largest object or watch event": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
+        "Largest list response, above which smaller pages are requested": f"{body.PAGE_BYTES // MIB} MiB",
+        "Deepest nesting, above which an object is quarantined": f"{raw_json.MAX_DEPTH} levels",
+    },
     "Handlers": {
-        "changes that wait for a handler, before they are merged by key": f"{OPTIONS.max_backlog}",
-        "resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",
+        "Changes queued for a handler before they are merged by key": f"{OPTIONS.max_backlog:,}",
+        "Periodic resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",
     },
-    "Bad objects": {
-        "between two log lines about one object": f"{default(Quarantine, 'remind_every'):g} s",
-        "objects named in that time": f"{quarantine_log.LINES}",
-        "bad objects that refuse a LIST": "no limit" if default(Quarantine, "max_entries") is None else "one",
-        "bytes of bad objects that are kept": f"{default(Quarantine, 'max_bytes') // MIB} MiB",
+    "Invalid objects": {
+        "Interval between log messages about one object": f"{default(Quarantine, 'remind_every'):g} s",
+        "Objects logged per interval": f"{quarantine_log.LINES}",
+        "Invalid objects allowed in one list": "no limit" if OPTIONS.max_bad is None else f"{OPTIONS.max_bad}",
+        "Memory for the contents of quarantined objects": f"{default(Quarantine, 'max_bytes') // MIB} MiB",
     },
     "Controllers": {
-        "objects worked on at a time": f"{default(Manager.controller, 'workers')}",
-        "one run": f"{default(Manager.controller, 'timeout'):g} s",
-        "delay after a failed run": f"{Backoff().initial:g} s doubling to {Backoff().maximum:g} s, each plus up to "
-        f"{100 * Backoff().jitter:g} % at random",
-        "runs for one key": f"{history.RUNS_PER_SECOND} a second",
-        "pause between the runs for an object, while another program keeps undoing their writes": f"as after a failed run, at most {history.QUARREL_SECONDS:g} s",
-        "one write, with its waits for a Retry-After": f"{timeouts.ONE_OBJECT:g} s",
-        "pause before the next run, if the server's Retry-After is longer than that": f"at most {history.RETRY_AFTER_CAP:g} s",
-        "runs may go on after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
-        "a standby takes over after a crash": f"{default(LeaderElector, 'lease_duration')} s",
-        "a leader that cannot renew its lease stops": f"after {default(LeaderElector, 'renew_deadline'):g} s",
+        "Concurrent reconciles per controller": f"{default(Manager.controller, 'workers')}",
+        "Timeout for one reconcile": f"{default(Manager.controller, 'timeout'):g} s",
+        "Backoff after a failed reconcile": f"{Backoff().initial:g} s, doubling, plus up to "
+        f"{100 * Backoff().jitter:g} % jitter; at most {Backoff(rng=lambda: 0.99).delay(100):g} s including the jitter",
+        "Backoff while another client keeps reverting a write": "the same as after a failure, "
+        f"but at most {history.QUARREL_SECONDS:g} s",
+        "Rate limit for reconciles of one object": f"{history.RUNS_PER_SECOND} per second",
+        "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
+        "Delay of the next reconcile, if `Retry-After` exceeds that timeout": "as requested, "
+        f"but at most {backoff.RETRY_AFTER_CAP:g} s",
+        "Wait for the caches to show a reconcile's writes": f"at most {SEEN_SECONDS:g} s",
+        "Time for running reconciles to finish after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
+    },
+    "Leader election": {
+        "A standby takes over from a crashed leader after": f"{default(LeaderElector, 'lease_duration')} s",
+        "A leader that cannot renew its Lease stops after": f"{default(LeaderElector, 'renew_deadline'):g} s",
+        "Interval between attempts to renew or acquire the Lease": f"{default(LeaderElector, 'retry_period'):g} s",
+        "A replica with a missing cache delays acquiring a free Lease by": (
+            f"{2 * default(LeaderElector, 'retry_period'):g} s"
+        ),
     },
     "Evictions": {
-        "between a refusal and the next attempt on that node": f"{default(EvictionThrottle, 'interval'):g} s",
-        "growth of that interval": f"{default(EvictionThrottle, 'factor'):g} (none), "
-        f"at most {default(EvictionThrottle, 'max_interval'):g} s",
-        f"after a refusal that only a human can end ({for_humans()[0]})": f"{for_humans()[1]:g} s",
-        "Retry-After of the server": f"at most {MAX_RETRY_AFTER:g} s",
-        "overload without a Retry-After": "{:g} s doubling to {:g} s".format(*overload()),
-        "one eviction request": f"{default(eviction.evict, 'timeout'):g} s",
-        "eviction requests at a time, per node": f"{default(eviction.evict_node, 'concurrency')}",
+        "Interval between a rejected eviction and the next attempt on that node": (
+            f"{default(EvictionThrottle, 'interval'):g} s"
+        ),
+        "Backoff factor for that interval": f"{default(EvictionThrottle, 'factor'):g} (no growth)",
+        "Longest interval": f"{default(EvictionThrottle, 'max_interval'):g} s",
+        f"Interval after a rejection that needs intervention ({for_humans()[0]})": f"{for_humans()[1]:g} s",
+        "Longest `Retry-After` that is honored": f"{MAX_RETRY_AFTER:g} s",
+        "Backoff if the API server is overloaded and sends no `Retry-After`": "{:g} s, doubling up to {:g} s".format(
+            *overload()
+        ),
+        "Timeout for one eviction request": f"{default(eviction.evict, 'timeout'):g} s",
+        "Concurrent eviction requests per node": f"{default(eviction.evict_node, 'concurrency')}",
     },
+    "Dead connections": {f"{count:,}": f"{timeouts.watch_silence(count - 1):.0f} s" for count in (1, 60, 1000)},
 }
 
 
