@@ -1,12 +1,18 @@
-"""Tells apart the log lines of several clusters in one process.
+"""Filters that every log record of the library passes through.
 
-A task says once which server it works for, and the tasks that it starts inherit that. A filter on our loggers adds it to each record.
+`_escape` keeps untrusted text from forging log lines. The names of some kinds, such as ClusterRoles, may contain line
+breaks and terminal escape sequences. Escaping the finished record covers every call site, so none has to remember it.
+
+`_name_the_server` tells the records of several clusters in one process apart. A task declares its API server with
+`working_for`, and the tasks that it starts inherit that.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -59,5 +65,60 @@ def _name_the_server(record: logging.LogRecord) -> bool:
     return True
 
 
+def _escape(record: logging.LogRecord) -> bool:
+    """Escape unprintable characters in a record's message, `key` field and traceback. Other records stay unchanged."""
+    # A filter must not raise into the code that logs. The handler will meet the same error and report it.
+    with suppress(Exception):
+        if isinstance(key := getattr(record, "key", None), str):
+            record.key = _printable(key)
+        message = record.getMessage()
+        if not message.isprintable():
+            record.msg = _printable(message)
+            record.args = ()
+        if record.exc_info and record.exc_info[1] is not None:
+            record.exc_text = _escaped_traceback(record.exc_info[1])
+    return True
+
+
+def _escaped_traceback(error: BaseException) -> str | None:
+    """Format a traceback whose messages contain unprintable characters. Return None to leave it to the formatter.
+
+    Many exceptions have messages of several lines, so line breaks are kept. The lines that follow are indented, so
+    that none of them can pass for a log line.
+    """
+    unsafe = {text for text in _messages(error) if not text.isprintable()}
+    if not unsafe:
+        return None
+    lines = []
+    for part in traceback.format_exception(error):
+        indent = "    " if any(text in part for text in unsafe) else ""
+        first, *rest = part.removesuffix("\n").split("\n")
+        lines += [first, *(indent + line for line in rest)]
+    return "\n".join(map(_printable, lines))
+
+
+def _messages(error: BaseException) -> Iterator[str]:
+    """Yield the messages of an exception, of its causes, and of the members of exception groups."""
+    pending: list[BaseException | None] = [error]
+    seen = set()
+    while pending:
+        current = pending.pop()
+        if current is None or id(current) in seen:
+            continue
+        seen.add(id(current))
+        yield str(current)
+        pending += [current.__cause__, current.__context__]
+        if isinstance(current, BaseExceptionGroup):
+            pending += current.exceptions
+
+
+def _printable(text: str) -> str:
+    """Replace each unprintable character with its JSON escape, as the quarantine's log lines do."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text).replace("\x7f", "\\u007f")
+
+
 for _name in LOGGERS:
+    logging.getLogger(_name).addFilter(_escape)
     logging.getLogger(_name).addFilter(_name_the_server)
