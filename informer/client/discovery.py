@@ -92,8 +92,12 @@ class Discovery:
             groups = await self._groups()
             preferred = [(group, version) for group, versions in groups.items() for version in versions[:1]]
             others = [(group, version) for group, versions in groups.items() for version in versions[1:]]
-            self._everything = [await self._kinds_of(preferred), await self._kinds_of(others)]
+            self._everything = [await self.kinds_of(preferred), await self.kinds_of(others)]
         return self._everything
+
+    async def group_names(self) -> Sequence[str]:
+        """Return the names of all API groups except the core group."""
+        return [_text(group, "name") for group in _objects(await self._find("/apis"), "groups")]
 
     async def _groups(self) -> Mapping[str, Sequence[str]]:
         core = {"": await self.versions("")}
@@ -105,7 +109,8 @@ class Discovery:
         groups = sorted({_text(crd.get("spec"), "group") for crd in crds})
         return core | {group: await self.versions(group) for group in groups} | {"apiextensions.k8s.io": ("v1",)}
 
-    async def _kinds_of(self, versions: Iterable[tuple[str, str]]) -> Sequence[Kind]:
+    async def kinds_of(self, versions: Iterable[tuple[str, str]]) -> Sequence[Kind]:
+        """Return the kinds of several `(group, version)` pairs. A pair that cannot be read is recorded in `failures`."""
         limit = asyncio.Semaphore(_AT_ONCE)
 
         async def ask(group: str, version: str) -> Sequence[Kind]:

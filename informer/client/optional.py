@@ -12,6 +12,7 @@ from typing import Any
 from attrs import Factory, define, evolve
 
 from informer.client.discovery import CRDS, document
+from informer.client.hints import similar_plural
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.core.errors import ApiError, is_gone, not_served
@@ -155,9 +156,10 @@ class OptionalListerWatcher:
         if self._installed is False:
             return
         try:
-            versions = await _served_versions(self._api, self.resource)
+            served = await _served_plurals(self._api, self.resource, every_version=bool(self._present.keys))
         except ApiError as cause:
             raise ApiError(f"{error}; the server cannot say if the kind is installed: {cause}") from None
+        versions = [version for version, plurals in served.items() if self.resource.plural in plurals]
         if self.resource.version in versions:
             self._denied_at.clear()
             raise ApiError(f"{error}, although the server's discovery has the kind")
@@ -168,6 +170,8 @@ class OptionalListerWatcher:
             self._require_agreement(error)
         level = logging.WARNING if versions else logging.INFO
         text = "%s is not installed%s; its informer is empty until it is"
+        if not versions and (similar := similar_plural(self.resource.plural, served.get(self.resource.version, ()))):
+            text += f". The server does have {excerpt(similar).replace('%', '%%')}: check the plural"
         _log.log(level, text, self.resource, f" ({others})" if versions else "")
         self._installed = False
         self._present = _Keys()
@@ -228,8 +232,18 @@ async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
     return isinstance(spec, dict) and not spec.get("service")  # without a service, it stands for the group's other CRDs
 
 
-async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
-    """Return the versions in which the server has the kind; raises ApiError if it is not ready to tell."""
+async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
+    """Return the plurals that the server serves in each version of the resource's group.
+
+    Args:
+        api: The client.
+        resource: The resource whose group is read.
+        every_version: Require discovery to work for the group's other versions too. An uninstalled add-on can leave a
+            dead APIService for one of them, which matters only if the cache has objects that might be served there.
+
+    Raises:
+        ApiError: The server is not ready, or a required discovery document cannot be read.
+    """
     try:
         await request(api, "GET", "/readyz", timeout=timeouts.ONE_OBJECT)
     except ApiError as error:
@@ -241,8 +255,16 @@ async def _served_versions(api: CallsApi, resource: Resource) -> Sequence[str]:
         groups = [group for group in listed if group.get("name") == resource.group]
         versions = [str(one.get("version")) for group in groups for one in _entries(group, "versions")]
     root = f"/apis/{resource.group}" if resource.group else "/api"
-    found = {version: _entries(await document(api, f"{root}/{version}"), "resources") for version in versions}
-    return [version for version, kinds in found.items() if any(kind.get("name") == resource.plural for kind in kinds)]
+    served = {}
+    for version in versions:
+        try:
+            kinds = _entries(await document(api, f"{root}/{version}"), "resources")
+        except ApiError:
+            if every_version or version == resource.version:
+                raise
+        else:
+            served[version] = [str(kind.get("name")) for kind in kinds]
+    return served
 
 
 def _entries(found: Mapping[str, Any], member: str) -> Sequence[Mapping[str, Any]]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import define, field
@@ -120,10 +121,14 @@ def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> 
         families_of(registry).leader.labels(name).inc(change)
 
 
-def count_write(registry: CollectorRegistry | None, name: str, resource: object, verb: str, outcome: str) -> None:
-    """Count one write of a manager."""
-    if registry is not None:
-        families_of(registry).writes.labels(name, str(resource), verb, outcome).inc()
+def write_counter(registry: CollectorRegistry, name: str) -> Callable[[object, str, str], None]:
+    """Return a function that counts one write of a `Manager` by resource, verb and outcome."""
+    series = cache(partial(families_of(registry).writes.labels, name))  # `labels` takes longer than counting.
+
+    def count(resource: object, verb: str, outcome: str) -> None:
+        series(resource, verb, outcome).inc()
+
+    return count
 
 
 def families_of(registry: CollectorRegistry) -> _Families:

@@ -84,9 +84,8 @@ class Controller(Runner, Generic[M]):
         self._unselected = Unselected(name, informer, self.add)
         self._on_deleted: Callable[[M], object] | None = None
         self._deleted: dict[str, list[Any]] = {}  # of which `on_deleted` has not heard
-        self._triggers.listen(
-            informer, lambda obj: [obj.key], changed, reads_withheld=True, on_removed=self._on_removed
-        )
+        self._reported_wrong_scope = False
+        self._triggers.listen(informer, self._own_key, changed, reads_withheld=True, on_removed=self._on_removed)
 
     # ------------------------------------------------------------------ for the author
 
@@ -282,6 +281,29 @@ class Controller(Runner, Generic[M]):
         if isinstance(found, KubeObject):
             return found
         raise needs_model(self.informer)
+
+    def _own_key(self, obj: KubeObject | QuarantinedObject) -> list[str]:
+        """Return the key to enqueue when one of this controller's own objects changes."""
+        resource = self.informer.resource
+        has_namespace = "/" in obj.key
+        if has_namespace == resource.namespaced:
+            return [obj.key]
+        # Enqueueing the key anyway would hide the mistake, which also breaks owner references.
+        if not self._reported_wrong_scope:
+            self._reported_wrong_scope = True
+            _log.error(
+                "controller %s: %s is %s, but its Resource says otherwise, so changes trigger no reconcile."
+                " Write Resource(%r, %r, %r, namespaced=%s)",
+                self.name,
+                resource,
+                "namespaced" if has_namespace else "cluster-scoped",
+                resource.group,
+                resource.version,
+                resource.plural,
+                has_namespace,
+                extra={"controller": self.name},
+            )
+        return []
 
     def _owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
         """Return the owners among this controller's objects, whatever version or kind the references name."""

@@ -34,7 +34,13 @@ async def serving(
     runner = web.AppRunner(application, access_log=None, handle_signals=False)
     try:
         await runner.setup()
-        await web.TCPSite(runner, port=port).start()
+        try:
+            await web.TCPSite(runner, port=port).start()
+        except OSError as error:
+            advice = f"the Manager serves its probes and metrics on port {port}; pass another port=, or port=None for no server"
+            if error.errno is None:
+                raise OSError(f"{error}; {advice}") from None
+            raise OSError(error.errno, f"{error.strerror}; {advice}") from None
         yield
     finally:
         await runner.cleanup()

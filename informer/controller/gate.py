@@ -22,6 +22,7 @@ from typing import Any, Protocol
 
 from attrs import define, field
 
+from informer.client.hints import blames_resource
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.tasks import TaskGroup
 from informer.informers import waiting
@@ -137,7 +138,7 @@ class Gate:
             )
             hint = "; to run without a kind that is not installed, pass optional=True to factory.informer()"
             errors = "; ".join(sorted(scope.sync_error_text() for scope in late))
-            self._warn(f"{where}: {errors}{hint if any(map(_is_not_served, self.informers())) else ''}")
+            self._warn(f"{where}: {errors}{hint if any(map(_may_be_optional, self.informers())) else ''}")
 
     def _warn(self, text: str) -> None:
         now = asyncio.get_running_loop().time()
@@ -230,3 +231,8 @@ def _is_not_served(informer: SharedInformer[Any]) -> bool:
     return not any(one.cache.synced for one in scopes) and any(
         isinstance(one.last_error, ApiError) and one.last_error.status == 404 for one in scopes
     )
+
+
+def _may_be_optional(informer: SharedInformer[Any]) -> bool:
+    """Return whether `optional=True` is good advice. For a misspelled resource, it would only hide the mistake."""
+    return _is_not_served(informer) and not any(blames_resource(one.last_error) for one in informer.scopes.values())

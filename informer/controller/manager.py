@@ -9,7 +9,6 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
-from functools import partial
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -18,7 +17,7 @@ from attrs import evolve
 from informer.client.connection import connect
 from informer.client.http.api_client import find_api_client, server_of
 from informer.client.lister_watcher import CallsApi
-from informer.controller._metrics import ControllerMetrics, count_leader, count_write
+from informer.controller._metrics import ControllerMetrics, count_leader, write_counter
 from informer.controller.controller import Controller, Reconcile
 from informer.controller.endpoints import serving
 from informer.controller.gate import Gate
@@ -142,6 +141,7 @@ class Manager:
         self._working: dict[Runner, asyncio.Task[None]] = {}
         self._writer: Writer | None = None  # while this process leads
         self._body_cancelled = False
+        self._was_run = False
         self._assigned_leads: bool | None = None
 
     @property
@@ -222,6 +222,8 @@ class Manager:
         self, et: type[BaseException] | None, error: BaseException | None, tb: TracebackType | None, /
     ) -> bool | None:
         """End the informers, then the HTTP server."""
+        if error is None:
+            self._warn_if_never_run()
         try:
             await self._stack.__aexit__(et, error, tb)
         except asyncio.CancelledError:
@@ -230,6 +232,15 @@ class Manager:
         if not self._body_cancelled or self._body is None:
             return None
         return self._body.uncancel() == 0 and isinstance(error, asyncio.CancelledError)  # SIGTERM is not an error
+
+    def _warn_if_never_run(self) -> None:
+        has_work = self._controllers or self._tasks
+        if has_work and not self._was_run and not self._stopping.is_set():
+            _log.warning(
+                "manager %s: the `async with` block ended before any controller or task had started."
+                " End the block with `await manager.run()`",
+                self.name,
+            )
 
     async def start(self) -> None:
         """Start without a body, until `stop()`. Controllers may be added afterwards, and begin by themselves.
@@ -426,6 +437,7 @@ class Manager:
             raise RuntimeError(
                 f"enter the manager first: async with Manager({self.name!r}, …) as manager; or await start()"
             )
+        self._was_run = True
         if work := self._running:
             await asyncio.wait({work})
         else:
@@ -491,7 +503,7 @@ class Manager:
         """Run the controllers until the manager is stopped and their last run has ended."""
         kind_of = KindLookup(self._api)
         events = EventRecorder(self._api, self.name, kind_of)
-        count = partial(count_write, self._registry, self.name)
+        count = write_counter(self._registry, self.name)
         self._writer = Writer(self._api, self.name, leadership, self._informers, kind_of, events, count)
         count_leader(self._registry, self.name, +1)
         del self.leads

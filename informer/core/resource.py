@@ -90,7 +90,7 @@ def require_namespace(value: object) -> None:
         )
 
 
-@frozen
+@frozen(cache_hash=True)
 class Resource:
     """A kind of object as the API server names it.
 

@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar, overload
 from attrs import evolve, fields_dict, frozen
 
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
+from informer.client.hints import NotServedHint
 from informer.client.http.api_client import find_api_client
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.optional import OptionalListerWatcher
@@ -345,6 +346,8 @@ class InformerFactory:
             managed_fields=decoding.managed_fields,
             on_unauthorized=self._on_unauthorized,
         )
+        if not decoding.optional:  # An optional source reads discovery itself.
+            client._explain_not_found = NotServedHint(self._api, selection.resource).add_to  # noqa: SLF001 - not for users
         source: ListerWatcher[KubeObject] = OptionalListerWatcher(client, self._api) if decoding.optional else client
         if self._wrap is not None:
             source = self._wrap(source)

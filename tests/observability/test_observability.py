@@ -21,7 +21,7 @@ from prometheus_client import CollectorRegistry
 from eviction import EvictionMetrics, EvictionThrottle, Outcome, Refusal, RefusalKind
 from informer import SharedInformer
 from informer.cache.backoff import RetryDelays
-from informer.controller._metrics import ControllerMetrics, count_leader, count_write
+from informer.controller._metrics import ControllerMetrics, count_leader, write_counter
 from informer.health.metrics import observe
 from informer.testing import FakeListerWatcher
 from tests.support import WIDGETS
@@ -56,7 +56,7 @@ def families() -> dict[str, tuple[str, str, frozenset[str]]]:
     controllers.finished("success", 0.1)
     controllers.unseen(0.1)
     count_leader(registry, "widgets", 1)
-    count_write(registry, "widgets", WIDGETS, "apply", "sent")
+    write_counter(registry, "widgets")(WIDGETS, "apply", "sent")
     found = {}
     for family in registry.collect():
         samples = [sample for sample in family.samples if not sample.name.endswith("_created")]

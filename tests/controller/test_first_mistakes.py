@@ -1,0 +1,236 @@
+"""A beginner's mistake gets a message that names its cause and its cure."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import socket
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+from attrs import evolve
+from prometheus_client import CollectorRegistry
+
+from informer import InformerFactory, InformerOptions, KubeObject, Resource, SyncError
+from informer.controller import Context, Manager
+from informer.resources import CLUSTER_ROLES, DEPLOYMENTS, PODS
+from informer.testing import FakeApiServer, faults
+
+SITES = Resource("example.test", "v1", "sites", kind="Site")
+ZONES = Resource("example.test", "v1", "zones", kind="Zone", namespaced=False)
+FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([SITES, ZONES, PODS, DEPLOYMENTS, CLUSTER_ROLES]) as server:
+        yield server
+
+
+@pytest.fixture
+async def api(server: FakeApiServer) -> AsyncIterator[Any]:
+    async with server.api_client() as api:
+        yield api
+
+
+def manager_of(api: Any, port: int | None = None) -> Manager:
+    options = InformerOptions(registry=CollectorRegistry())
+    return Manager("sites", api=api, leader_election=False, port=port, handle_signals=False, options=options)
+
+
+async def reconcile(_obj: KubeObject, _context: Context) -> None:
+    """Do nothing."""
+
+
+async def run_for(manager: Manager, seconds: float) -> None:
+    running = asyncio.create_task(manager.run())
+    await asyncio.sleep(seconds)
+    await manager.stop()
+    await running
+
+
+async def sync_error(api: Any, resource: Resource) -> str:
+    async with InformerFactory(api) as factory:
+        with pytest.raises(SyncError, match="404 NotFound") as raised:
+            await factory.informer(resource, namespace="shop").wait_for_sync()
+    return str(raised.value)
+
+
+def discovery_requests(server: FakeApiServer) -> list[str]:
+    return [request.path for request in server.requests if not request.verb]
+
+
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [
+        ("site.v1.example.test", "no 'site', but it serves sites.v1.example.test"),
+        ("sitez.v1.example.test", "no 'sitez', but it serves sites.v1.example.test"),
+        ("sites.v2.example.test", "serves it only as sites.v1.example.test"),
+        ("sites.v1.example.tst", "no API group example.tst, but it has example.test"),
+        (
+            "routes.v1.example.test",
+            "its CRD is not installed: in the group example.test, the server has only sites, zones",
+        ),
+        ("services.v1.serving.test", "its CRD is not installed: the server has no API group serving.test"),
+        ("zones.v1.example.test", "cluster-scoped: pass namespaced=False"),
+        ("deployments.v1", "informer.resources.DEPLOYMENTS"),
+        ("pods.v1.core", "informer.resources.PODS"),
+        ("cronjobs.v1.batch", "may be too old"),
+        ("gadgets.v1", "the core group has only"),
+    ],
+)
+async def test_a_wrong_resource(api: Any, caplog: pytest.LogCaptureFixture, name: str, hint: str) -> None:
+    """When the server does not serve a resource, the error and the first log line should say what it serves instead."""
+    assert hint in await sync_error(api, Resource.parse(name))
+    assert hint in caplog.messages[0]
+
+
+@pytest.mark.parametrize("trouble", [FORBIDDEN, faults.Answer(404, "<html>"), faults.NoAnswer()])
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [("site.v1.example.test", "kubectl api-resources --api-group=example.test"), ("pod.v1", "informer.resources.PODS")],
+)
+async def test_without_discovery(server: FakeApiServer, api: Any, trouble: faults.Fault, name: str, hint: str) -> None:
+    """When discovery is forbidden, hidden or silent, the hint should still help, and claim nothing about the CRD."""
+    server.faults.add(lambda request: not request.verb, trouble, times=None)
+    text = await sync_error(api, Resource.parse(name))
+    assert hint in text
+    assert "not installed" not in text
+
+
+async def test_cost_of_hints(server: FakeApiServer, api: Any) -> None:
+    """When an informer has ever synced it should not read discovery, and otherwise only once in ten minutes."""
+    async with InformerFactory(api) as factory:
+        await factory.informer(ZONES).wait_for_sync()
+        server.remove_resource(ZONES)
+        await asyncio.sleep(100)
+        assert discovery_requests(server) == []
+        factory.informer(evolve(SITES, plural="site"))
+        await asyncio.sleep(500)
+        assert discovery_requests(server) == ["/apis/example.test", "/apis/example.test/v1"]
+
+
+@pytest.mark.parametrize(("plural", "advised"), [("site", False), ("routes", True)])
+async def test_advice_to_make_it_optional(
+    api: Any, caplog: pytest.LogCaptureFixture, plural: str, advised: bool
+) -> None:
+    """When a resource looks misspelled, the manager should not advise `optional=True`, which would hide the mistake."""
+    async with manager_of(api) as manager:
+        manager.controller(manager.factory.informer(evolve(SITES, plural=plural)), reconcile)
+        await run_for(manager, 20)
+    assert "no controller runs yet" in caplog.text
+    assert ("optional=True" in caplog.text) == advised
+
+
+async def test_an_optional_misspelled_resource(api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When an optional resource looks misspelled, the line that calls it not installed should name the served plural."""
+    caplog.set_level(logging.INFO, "informer.api")
+    async with InformerFactory(api) as factory:
+        await factory.informer(evolve(SITES, plural="site"), optional=True).wait_for_sync()
+    assert "The server does have sites: check the plural" in caplog.text
+
+
+@pytest.mark.parametrize(("served", "metadata"), [(ZONES, {}), (SITES, {"namespace": "shop"})])
+async def test_a_wrong_scope(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture, served: Resource, metadata: dict[str, str]
+) -> None:
+    """When a controller's `Resource` has the wrong scope, one line without a traceback should name the right argument."""
+    for name in "abc":
+        server.create(served, {"metadata": {"name": name, **metadata}})
+    async with manager_of(api) as manager:
+        manager.controller(manager.factory.informer(evolve(served, namespaced=not served.namespaced)), reconcile)
+        await run_for(manager, 5)
+    (record,) = caplog.records
+    assert f"{served.plural!r}, namespaced={served.namespaced})" in record.getMessage()
+    assert not record.exc_info
+
+
+@pytest.mark.parametrize("work", ["controller", "singleton", "task", "none"])
+@pytest.mark.parametrize("runs", [False, True])
+async def test_run_is_never_called(api: Any, caplog: pytest.LogCaptureFixture, work: str, runs: bool) -> None:
+    """When a manager with work to do is left without `run()`, it should log one warning."""
+    async with manager_of(api) as manager:
+        if work == "controller":
+            manager.controller(manager.factory.informer(SITES), reconcile)
+        elif work == "singleton":
+            manager.singleton(lambda _context: asyncio.sleep(0))
+        elif work == "task":
+            manager.task(lambda: asyncio.sleep(0))
+        if runs:
+            await run_for(manager, 1)
+    assert ["await manager.run()" in text for text in caplog.messages] == [True] * (work != "none" and not runs)
+
+
+async def test_an_error_before_run(api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When an exception leaves the block before `run()`, no warning should distract from it."""
+    with pytest.raises(ZeroDivisionError):
+        async with manager_of(api) as manager:
+            manager.controller(manager.factory.informer(SITES), reconcile)
+            raise ZeroDivisionError
+    assert caplog.messages == []
+
+
+@pytest.mark.real_time
+async def test_the_port_is_in_use(api: Any) -> None:
+    """When the port is taken, the OSError should keep its errno and name the `port` argument."""
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        with pytest.raises(OSError, match="(?i)address already in use.*port=None") as raised:
+            await manager_of(api, taken.getsockname()[1]).start()
+    assert raised.value.errno == errno.EADDRINUSE
+
+
+@pytest.mark.parametrize(("dead", "state"), [("v1alpha1", "live"), ("v1", "failing")])
+async def test_a_dead_api_service(server: FakeApiServer, api: Any, dead: str, state: str) -> None:
+    """When a dead APIService is for another version of the group, an optional informer should start empty."""
+    server.add_resource(Resource("addon.test", dead, "others"))
+    unavailable = faults.Answer(503, "service unavailable", content_type="text/plain")
+    server.faults.add(lambda request: request.path == f"/apis/addon.test/{dead}", unavailable, times=None)
+    async with InformerFactory(api) as factory:
+        informer = factory.informer(Resource("addon.test", "v1", "widgets"), optional=True)
+        await asyncio.sleep(30)
+        assert (informer.health.state, informer.health.synced) == (state, state == "live")
+
+
+async def test_a_dead_api_service_empties_no_cache(server: FakeApiServer, api: Any) -> None:
+    """When the informer has objects and another version cannot be discovered, it should keep them."""
+    server.create(SITES, {"metadata": {"name": "a", "namespace": "shop"}})
+    server.add_resource(evolve(SITES, version="v2"))
+    server.faults.add(lambda request: request.path == "/apis/example.test/v2", faults.Answer(503), times=None)
+    async with InformerFactory(api) as factory:
+        informer = factory.informer(SITES, optional=True)
+        await informer.wait_for_sync()
+        with server.drop_events():
+            server.remove_resource(SITES)
+        await asyncio.sleep(60)
+        assert (informer.health.state, len(informer.lister)) == ("failing", 1)
+
+
+@pytest.mark.parametrize("wrapped", ["plain", "cause", "group"])
+async def test_a_name_forges_no_log_line(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture, wrapped: str
+) -> None:
+    """When a name has a line break and an escape sequence, no message, field or traceback should pass them on."""
+    server.create(CLUSTER_ROLES, {"metadata": {"name": "a\nCRITICAL forged\x1b[2J\u2028"}})
+
+    def fail(obj: KubeObject) -> Any:
+        error = ValueError(f"cannot use {obj.name}")
+        if wrapped == "cause":
+            raise RuntimeError("failed") from error
+        raise ExceptionGroup("several", [error]) if wrapped == "group" else error
+
+    async def failing(obj: KubeObject, _context: Context) -> None:
+        fail(obj)
+
+    async with manager_of(api) as manager:
+        roles = manager.factory.informer(CLUSTER_ROLES)
+        roles.add_handler(on_add=fail)
+        manager.controller(roles, failing)
+        await run_for(manager, 1)
+    assert {record.name for record in caplog.records} == {"informer.controller", "informer.handlers"}
+    assert all(record.getMessage().isprintable() and record.key.isprintable() for record in caplog.records)
+    assert r"a\nCRITICAL forged\u001b[2J\u2028" in caplog.text
+    lines = "\n".join(map(logging.Formatter().format, caplog.records)).split("\n")
+    assert [line for line in lines if line.startswith("CRITICAL") or not line.isprintable()] == []
+    assert any("ValueError: cannot use a" in line for line in lines)
