@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import os
 import shutil
 import sys
@@ -35,6 +36,15 @@ NO_HANGS = ("--override-ini=faulthandler_timeout=600", "--override-ini=faulthand
 NEWEST, OLDEST = "tests/constraints.txt", "tests/constraints-oldest.txt"
 PARALLEL = ("--numprocesses=auto", "--dist=worksteal")
 QUICK, WITHOUT_SERVERS = "not (real or types or long)", "not (real or types)"
+# For `nox -s mutants`: each folder that can be mutated, and the tests that are expected to notice.
+MUTATED = {
+    "writes": ("informer/controller/writes", ["tests/controller", "--ignore=tests/controller/leaderelection"]),
+    "models": (
+        "informer/models",
+        ["tests/models", "tests/controller/test_models.py", "tests/controller/writes/test_instances.py"],
+    ),
+    "drains": ("eviction/drains", ["tests/eviction/drains", "tests/eviction/test_drain.py", "tests/cli/test_drain.py"]),
+}
 
 nox.options.sessions = ["tests", "faults", "lint", "types", "docs"]
 
@@ -124,6 +134,38 @@ def faults(session: nox.Session) -> None:
             _pytest(session, "-m", "real", "tests/real/test_drain_beside_kubectl_real.py")
         return
     _pytest(session, "-m", "long and not real", *PARALLEL, *NO_HANGS, env=THREADS)
+
+
+@nox.session
+def mutants(session: nox.Session) -> None:
+    """Mutate the conditions in a folder, and list the mutants that no test notices: `-- writes`, `-- models` or `-- drains`.
+
+    This takes about half an hour, and is not part of CI. mutmut works in a copy of the project in build/mutants.
+    """
+    name = session.posargs[0] if session.posargs else "writes"
+    if name not in MUTATED:
+        session.error(f"cannot mutate {name!r}; choose one of {', '.join(MUTATED)}")
+    folder, tests = MUTATED[name]
+    _install(session, "tests", "clients", "peers", "mutants")
+    settings = {
+        "source_paths": ["informer", "eviction"],
+        "only_mutate": [f"{folder}/*"],
+        "also_copy": ["docs", "README.md"],
+        "pytest_add_cli_args_test_selection": [*tests, "-m", "not (real or types or long or real_time)"],
+        "pytest_add_cli_args": ["--timeout=15"],  # a mutant often turns a loop into an endless one
+        "disable_mutation_types": ["number", "string", "name", "assignment", "argument", "lambda", "match"],
+        "process_isolation": "forkserver",  # some tests expect a warning that is logged once per process
+    }
+    copy = Path("build/mutants", name)
+    shutil.rmtree(copy, ignore_errors=True)
+    shutil.copytree(".", copy, ignore=shutil.ignore_patterns(".*", "build", "_build", "__pycache__"))
+    with (copy / "pyproject.toml").open("a") as pyproject:
+        pyproject.write("\n[tool.mutmut]\n")
+        pyproject.writelines(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+    session.chdir(copy)
+    session.run("mutmut", "run", *session.posargs[1:])
+    session.run("mutmut", "results")
+    session.log(f"To see a mutant, run `{session.bin}/mutmut show NAME` in {copy}")
 
 
 @nox.session

@@ -24,8 +24,8 @@ author = "The kube-informer authors"
 copyright = author  # noqa: A001 - Sphinx asks for this name
 release = metadata.version("kube-informer")
 
-extensions = ["myst_parser", "sphinx.ext.autodoc"]
-myst_enable_extensions = ["colon_fence", "deflist"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton"]
+myst_enable_extensions = ["alert", "colon_fence", "deflist"]  # "alert" renders GitHub's `> [!WARNING]` as a box
 myst_heading_anchors = 3
 exclude_patterns = ["_build"]
 default_role = "code"  # docstrings write `name`, as Markdown does
@@ -33,8 +33,9 @@ default_role = "code"  # docstrings write `name`, as Markdown does
 html_theme = "furo"
 html_title = f"kube-informer {release}"
 html_static_path = html_css_files = ["site.css"]
+copybutton_exclude = ".linenos, .gp, .go"  # copy the commands of a console block without prompts and output
 python_use_unqualified_type_names = True
-maximum_signature_line_length = 110
+maximum_signature_line_length = 80
 
 autodoc_member_order = "bysource"
 autodoc_typehints = "signature"
