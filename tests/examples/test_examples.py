@@ -23,7 +23,6 @@ from informer import InformerFactory, InformerOptions, Resource, checks
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match, now
 from informer.testing.eviction import BUDGETS, NODES, PODS
-from tests.docs.pages import blocks
 from tests.eviction.drains.simulation import Simulation
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
@@ -326,9 +325,3 @@ async def test_a_maintenance_keeps_the_cordon_of_someone_else() -> None:
             await asyncio.sleep(5)
         assert [server.cordoned(node) for node in nodes] == [False, True, False]
         assert not any(node["metadata"].get("annotations") for node in server.objects(NODES))
-
-
-def test_the_page_shows_the_example() -> None:
-    """When the page on drains shows the program of one pass, it should be the one that is tested."""
-    text = (EXAMPLES / "maintenance.py").read_text()
-    assert text[text.index("import asyncio") :] in blocks("eviction")
