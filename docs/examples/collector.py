@@ -1,10 +1,12 @@
-"""A collector of orphans: it removes machines whose NodePool is gone, and refuses to when it cannot know which are.
+"""A garbage collector that deletes cloud machines whose NodePool no longer exists.
 
-Deleting what has no owner is safe only for somebody who sees every owner:
+Deleting orphans is only safe if the collector can see every owner, so it takes three
+precautions:
 
-* a cache with a withheld or unidentifiable object is not complete, and `require_complete=True` makes it say so;
-* a cache that no longer follows its server may be behind, so it must be live;
-* a cache is always a little behind, so a missing owner is looked up once more, at the server, before anything is removed.
+* It reads with `require_complete=True`, which raises if a NodePool is quarantined or
+  could not be identified.
+* It does nothing unless the informer is live, because the cache could be far behind.
+* Even a live cache lags slightly, so it asks the API server before each deletion.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 
 @frozen
 class Machine:
-    """A machine in a cloud, which carries the name of its owner."""
+    """A cloud machine that is tagged with the NodePool that owns it."""
 
     id: str
     pool_namespace: str
@@ -34,22 +36,28 @@ class Machine:
 
 
 class Cloud(Protocol):
-    """Where the machines are."""
+    """The API of the cloud provider."""
 
     async def machines(self) -> Sequence[Machine]:
-        """All of them."""
+        """Return all machines."""
 
     async def remove(self, machine: Machine) -> None:
-        """Remove one for good."""
+        """Delete a machine permanently."""
 
 
-async def collect(api: ApiClient, pools: SharedInformer[KubeObject], cloud: Cloud) -> Sequence[Machine]:
-    """One pass; returns what was removed. Removes nothing while the cache is not complete or not live."""
-    # Before the owners: a machine that is younger than the look at them is not judged.
+async def collect(
+    api: ApiClient, pools: SharedInformer[KubeObject], cloud: Cloud
+) -> Sequence[Machine]:
+    """Delete orphaned machines and return them, if the cache is complete and live."""
+    # List the machines first, so that each is older than our view of the NodePools.
     machines = await cloud.machines()
     health = pools.health
     if health.state != "live":
-        log.warning("nothing is collected: the cache of pools is %s (%s)", health.state, health.last_error)
+        log.warning(
+            "nothing is collected: the cache of pools is %s (%s)",
+            health.state,
+            health.last_error,
+        )
         return []
     try:
         orphans = _without_owner(pools.lister.list(require_complete=True), machines)
@@ -61,12 +69,19 @@ async def collect(api: ApiClient, pools: SharedInformer[KubeObject], cloud: Clou
         if await _owner_exists(api, machine):
             continue
         await cloud.remove(machine)
-        log.info("machine %s: removed, its pool %s/%s is gone", machine.id, machine.pool_namespace, machine.pool_name)
+        log.info(
+            "machine %s: removed, its pool %s/%s is gone",
+            machine.id,
+            machine.pool_namespace,
+            machine.pool_name,
+        )
         removed.append(machine)
     return removed
 
 
-def _without_owner(pools: Iterable[KubeObject], machines: Iterable[Machine]) -> Sequence[Machine]:
+def _without_owner(
+    pools: Iterable[KubeObject], machines: Iterable[Machine]
+) -> Sequence[Machine]:
     alive = {pool.uid for pool in pools}
     return [machine for machine in machines if machine.pool_uid not in alive]
 
@@ -74,7 +89,11 @@ def _without_owner(pools: Iterable[KubeObject], machines: Iterable[Machine]) -> 
 async def _owner_exists(api: ApiClient, machine: Machine) -> bool:
     try:
         pool: dict[str, Any] = await CustomObjectsApi(api).get_namespaced_custom_object(
-            NODEPOOLS.group, NODEPOOLS.version, machine.pool_namespace, NODEPOOLS.plural, machine.pool_name
+            NODEPOOLS.group,
+            NODEPOOLS.version,
+            machine.pool_namespace,
+            NODEPOOLS.plural,
+            machine.pool_name,
         )
     except ApiException as error:
         if error.status == 404:

@@ -1,7 +1,11 @@
-"""An operator that retires the nodes of a NodePool that is scaled to zero, within the two timeouts of that pool.
+"""An operator that drains and deletes the nodes of a NodePool that is scaled to zero.
 
-A pool whose timeouts cannot be read is withheld. Its nodes stay as they are until the command in the log is run, and the other
-pools go on. Besides the rights of a drain, it needs `list` and `watch` on pools, and `delete` on nodes.
+Each NodePool sets a timeout for the drain and one for detaching volumes. If a timeout
+is invalid, that NodePool is quarantined, and its nodes are left alone until it is
+fixed. Other NodePools are unaffected.
+
+In addition to the RBAC permissions for a drain, the operator needs to `list` and
+`watch` NodePools and to `delete` nodes.
 """
 
 from __future__ import annotations
@@ -14,9 +18,9 @@ from attrs import frozen
 from eviction import Deadline, Drainer, Requeue
 from informer import Metadata, NotFoundError, QuarantinedError, Resource
 from informer.controller import Context, Manager
+from informer.resources import NODES
 
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
-NODES = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 POOL = "hypershift.openshift.io/nodePool"
 SINCE = "example.test/retiring-since"
 KEEP_CORDON = "example.test/cordoned-before-retiring"
@@ -24,7 +28,7 @@ KEEP_CORDON = "example.test/cordoned-before-retiring"
 
 @frozen
 class Spec:
-    """The fields of a pool that must be readable. A timeout of zero is no limit."""
+    """The fields of a NodePool that must be valid. A timeout of zero means no limit."""
 
     replicas: int | None = None
     node_drain_timeout: timedelta = timedelta(0)
@@ -33,7 +37,7 @@ class Spec:
 
 @frozen
 class NodePool:
-    """A pool. Its nodes have its name in a label."""
+    """A NodePool. Each of its nodes has a label with the NodePool's name."""
 
     metadata: Metadata
     spec: Spec
@@ -54,17 +58,23 @@ class Node:
     spec: NodeSpec = NodeSpec()
 
 
-async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]) -> None:
-    """Serve the pools of a namespace until SIGTERM. `switch_off` gets the name of a node, and may get it twice."""
+async def run(
+    manager: Manager, namespace: str, switch_off: Callable[[str], Awaitable[None]]
+) -> None:
+    """Manage the NodePools of one namespace until SIGTERM.
+
+    `switch_off` receives the name of a drained node, and must be idempotent.
+    """
 
     async def reconcile(node: Node, context: Context) -> Requeue | None:
         name, since = node.metadata.name, node.metadata.annotations.get(SINCE)
+        pool_name = node.metadata.labels[POOL]
         try:
-            spec = pools.lister.get(node.metadata.labels[POOL], namespace=namespace).spec
+            spec = pools.lister.get(pool_name, namespace=namespace).spec
         except (NotFoundError, QuarantinedError):
-            return None  # the pool's next change brings the node back
+            return None  # the NodePool's next change triggers a reconcile
         if spec.replicas != 0:
-            if since:  # scaled up again
+            if since:  # the NodePool was scaled up again
                 drainer.forget(name)
                 # Lift only the cordon that this operator has set.
                 keep = KEEP_CORDON in node.metadata.annotations
@@ -72,14 +82,19 @@ async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awai
                 metadata = {"annotations": {SINCE: None, KEEP_CORDON: None}}
                 await context.patch({"metadata": metadata, **uncordon})
             return None
-        if not since:  # stored, so that a restart does not move the deadline
+        if not since:  # store the start, so that a restart keeps the deadline
             since = datetime.now(UTC).isoformat()
             cordoned = "true" if node.spec.unschedulable else None
             annotations = {SINCE: since, KEEP_CORDON: cordoned}
             await context.patch({"metadata": {"annotations": annotations}})
-        deadline = Deadline.since(datetime.fromisoformat(since), spec.node_drain_timeout)
-        progress = await drainer.step(name, deadline=deadline, volume_timeout=spec.node_volume_detach_timeout)
-        await context.patch({"metadata": {"annotations": {"example.test/drain": progress.message}}})
+        started_at = datetime.fromisoformat(since)
+        deadline = Deadline.since(started_at, spec.node_drain_timeout)
+        progress = await drainer.step(
+            name, deadline=deadline, volume_timeout=spec.node_volume_detach_timeout
+        )
+        await context.patch(
+            {"metadata": {"annotations": {"example.test/drain": progress.message}}}
+        )
         if not (progress.done or progress.timed_out):
             return progress.requeue
         context.event("Retired", progress.message, warning=progress.timed_out)
@@ -89,11 +104,16 @@ async def run(manager: Manager, namespace: str, switch_off: Callable[[str], Awai
         return None
 
     def nodes_of(pool: NodePool) -> list[str]:
-        return [node.metadata.name for node in nodes.lister.list(label_selector=f"{POOL}={pool.metadata.name}")]
+        return [
+            node.metadata.name
+            for node in nodes.lister.list(label_selector=f"{POOL}={pool.metadata.name}")
+        ]
 
     async with manager:
         pools = manager.factory.informer(NODEPOOLS, model=NodePool, namespace=namespace)
         nodes = manager.factory.informer(NODES, model=Node, label_selector=POOL)
         controller = manager.controller(nodes, reconcile).watches(pools, nodes_of)
-        drainer = Drainer(manager.factory, wake=controller.add, force=True, delete_emptydir_data=True)
+        drainer = Drainer(
+            manager.factory, wake=controller.add, force=True, delete_emptydir_data=True
+        )
         await manager.run()

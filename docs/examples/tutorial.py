@@ -1,4 +1,4 @@
-"""An operator that keeps a ConfigMap for each Website; docs/tutorial.md builds it step by step."""
+"""The operator from docs/tutorial.md, which maintains a ConfigMap for each Website."""
 
 import asyncio
 import logging
@@ -8,9 +8,9 @@ import attrs
 
 from informer import Metadata, QuarantinedObject, Resource
 from informer.controller import Condition, Context, Manager
+from informer.resources import CONFIG_MAPS
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
-CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
 
 
 @attrs.frozen
@@ -26,10 +26,15 @@ class Website:
 
 
 async def reconcile(website: Website, context: Context) -> None:
-    config = f"server_name {website.spec.domain}; refresh {website.spec.refresh.total_seconds():.0f};"
-    body = {"metadata": {"name": f"{website.metadata.name}-site"}, "data": {"site.conf": config}}
-    await context.apply(CONFIG_MAPS, body, adopt=False)
-    await context.patch_status({"domain": website.spec.domain}, Condition("Ready", True, "Published"))
+    domain = website.spec.domain
+    seconds = website.spec.refresh.total_seconds()
+    config_map = {
+        "metadata": {"name": f"{website.metadata.name}-site"},
+        "data": {"site.conf": f"server_name {domain}; refresh {seconds:.0f};"},
+    }
+    await context.apply(CONFIG_MAPS, config_map, adopt=False)
+    ready = Condition("Ready", status=True, reason="Published")
+    await context.patch_status({"domain": domain}, ready)
 
 
 async def close(_website: Website | QuarantinedObject, context: Context) -> None:
@@ -40,10 +45,13 @@ async def run(manager: Manager) -> None:
     async with manager:
         websites = manager.factory.informer(WEBSITES, model=Website)
         config_maps = manager.factory.informer(CONFIG_MAPS)
-        manager.controller(websites, reconcile).owns(config_maps).finalizer("example.test/domain", close)
+        controller = manager.controller(websites, reconcile)
+        controller.owns(config_maps)
+        controller.finalizer("example.test/domain", close)
         await manager.run()
 
 
 if __name__ == "__main__":
-    logging.basicConfig(level=logging.INFO, format="%(levelname)s %(name)s: %(message)s")
+    log_format = "%(levelname)s %(name)s: %(message)s"
+    logging.basicConfig(level=logging.INFO, format=log_format)
     asyncio.run(run(Manager("websites", leader_election=True)))

@@ -47,7 +47,7 @@ def test_the_test_of_the_page(tmp_path: Path) -> None:
     """When somebody copies the test at the end and runs the page's command, it should pass."""
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
     (tmp_path / "test_tutorial.py").write_text(TEST)
-    command = [sys.executable, *blocks("tutorial", "sh")[-1].partition("&& python")[2].split()]
+    command = [sys.executable, *blocks("tutorial", "sh")[-1].partition("\npython")[2].split()]
     environment = {"PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False, timeout=300
@@ -112,7 +112,7 @@ async def test_turns_bad(running: FakeApiServer) -> None:
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
 async def test_commands(tmp_path: Path) -> None:
     """When somebody types what the page says, with the small cluster and kubectl, it should end as the page says."""
-    _, cluster, create, start, play, _ = blocks("tutorial", "sh")
+    _, cluster, export, _crd, create, start, play, _ = blocks("tutorial", "sh")
     (tmp_path / "docs").symlink_to(DOCS)
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
     (tmp_path / "python").symlink_to(sys.executable)
@@ -144,7 +144,7 @@ async def test_commands(tmp_path: Path) -> None:
     await until(server, "serving on")
     operator = None
     try:
-        assert "website.example.test/blog created" in await run(create)
+        assert "website.example.test/blog created" in await run(export + create)
         operator = await shell(start)
         await until(operator, "blog cannot be read")
         await run("until kubectl get configmap shop-site; do sleep 0.2; done")
