@@ -21,7 +21,7 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from prometheus_client import CollectorRegistry
 
-from eviction import DrainError, EvictionThrottle
+from eviction import DrainError
 from informer import InformerFactory, InformerOptions, Resource, Shard, SyncError, checks
 from informer.controller import Manager
 from informer.testing import FakeApiServer, faults, match, now
@@ -46,7 +46,6 @@ ELSEWHERE = {
     "howto/field-ownership: *": "tests/real/test_field_ownership_page_real.py",
     "howto/shared-object: *": "tests/docs/test_writes.py",
     "writes: *": "tests/docs/test_writes.py",
-    "eviction: run": "tests/examples/test_examples.py",
     "howto/certificates: renew": "tests/security/renewing.py",
     "howto/from-kopf: seen": "tests/docs/test_kopf.py",
     "testing: test_trouble": "tests/testing/test_pytest_plugin.py",
@@ -336,20 +335,6 @@ async def _(names: dict[str, Any]) -> None:
             with pytest.raises(DrainError) as raised:
                 await names["retire"](["node-1", "node-2", "node-9"])
         assert [f"{raised.value}\n"] == blocks("eviction", "text")
-
-
-@scenario("eviction: evict_once")
-async def _(names: dict[str, Any]) -> None:
-    async with cluster() as (server, api), InformerFactory(api) as factory:
-        evictions, pods = FakeEvictions(server), factory.informer(PODS, field_selector="spec.nodeName=node-1")
-        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
-        names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
-        await pods.wait_for_sync()
-        assert (await names["evict_once"](api, "node-1", pods.lister.list())).delay == 30
-        server.delete(BUDGETS, "web", namespace="shop")
-        await asyncio.sleep(30)
-        assert (await names["evict_once"](api, "node-1", pods.lister.list())).delay is None
-        assert evictions.evicted == ["shop/web-1"]
 
 
 @scenario("howto/drain-dry-run: drain_where_possible")
