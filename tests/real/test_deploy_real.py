@@ -46,7 +46,7 @@ async def log_in(cluster: Cluster, account: str, file: Path) -> Any:
 
 async def test_the_manifest(core: Cluster, tmp_path: Path) -> None:
     """When the manifest is applied, its account should be able to do all that the rules are for, and nothing else."""
-    (manifest,) = blocks("howto/deploy", "yaml")
+    manifest = blocks("howto/deploy", "yaml")[0]
     account = f"operator-{uuid.uuid4().hex[:8]}"
     for obj in yaml.safe_load_all(manifest.replace("my-operator", account)):
         resource = KINDS[obj["kind"]]
