@@ -19,7 +19,7 @@ from informer.core.selectors import compile_field_selector, compile_label_select
 from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, ListOptions, Page, WatchOptions, Withheld
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.api_errors import StatusError
-from informer.testing.apiserver.history import Change, Stored
+from informer.testing.apiserver.history import LogEntry, Stored
 from informer.testing.apiserver.lists import read_version, snapshot
 from informer.testing.cluster import FakeCluster
 from informer.testing.virtual import now as loop_now
@@ -271,7 +271,7 @@ class FakeListerWatcher:
         withheld = self.withhold(obj)
         return withheld or Item(obj.key, obj.uid, obj.resource_version, obj.metadata.labels, obj)
 
-    def _event(self, change: Change) -> Event[KubeObject] | None:
+    def _event(self, change: LogEntry) -> Event[KubeObject] | None:
         if change.new is not None and self._selected(change.new):
             return self._item(change.new)
         if change.old is None or not self._selected(change.old):

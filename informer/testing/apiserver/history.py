@@ -63,7 +63,7 @@ class Stored:
 
 
 @frozen
-class Change:
+class LogEntry:
     """One step of one object. `last` is a deleted object's final state, with the version of its deletion."""
 
     version: int
@@ -83,15 +83,15 @@ class Table:
     """
 
     objects: dict[Key, Stored] = Factory(dict)
-    log: list[Change] = Factory(list)
+    log: list[LogEntry] = Factory(list)
     forgotten: int = 0
     listeners: set[Callable[[], object]] = Factory(set)
 
-    def since(self, version: int) -> Sequence[Change]:
+    def since(self, version: int) -> Sequence[LogEntry]:
         """The changes after this version, oldest first."""
         return self.log[bisect.bisect_right(self.log, version, key=lambda change: change.version) :]
 
-    def after(self, version: int) -> Change | None:
+    def after(self, version: int) -> LogEntry | None:
         """The first change after this version."""
         at = bisect.bisect_right(self.log, version, key=lambda change: change.version)
         return self.log[at] if at < len(self.log) else None
@@ -131,7 +131,7 @@ class History:
         """Store what `make` returns for the next version."""
         self.version += 1
         stored = make(self.version)
-        self._log(table, Change(self.version, key, table.objects.get(key), stored, silent=self._silent > 0))
+        self._log(table, LogEntry(self.version, key, table.objects.get(key), stored, silent=self._silent > 0))
         table.objects[key] = stored
         return stored
 
@@ -140,7 +140,7 @@ class History:
         self.version += 1
         last = make(self.version)
         old = table.objects.pop(key)
-        self._log(table, Change(self.version, key, old, None, last, silent=self._silent > 0))
+        self._log(table, LogEntry(self.version, key, old, None, last, silent=self._silent > 0))
         return last
 
     @contextmanager
@@ -173,7 +173,7 @@ class History:
             del table.log[len(table.log) - len(table.since(version)) :]
         self.version = version
 
-    def _log(self, table: Table, change: Change) -> None:
+    def _log(self, table: Table, change: LogEntry) -> None:
         table.log.append(change)
         _notify(table)
 

@@ -14,7 +14,7 @@ from attrs import Factory, define, field
 from informer.testing.apiserver import api_errors
 from informer.testing.apiserver.encoding import encode, encode_metadata
 from informer.testing.apiserver.exchange import End, Ended, Exchange
-from informer.testing.apiserver.history import Change, History, Stored
+from informer.testing.apiserver.history import History, LogEntry, Stored
 from informer.testing.apiserver.lists import Selection, read_version, selection
 from informer.testing.apiserver.objects import Served
 from informer.testing.apiserver.requests import RecordedRequest
@@ -207,7 +207,7 @@ class _Bookmarks:
         self.next = min(now + period, final) if now < final else math.inf
 
 
-def _event(watch: OpenWatch, change: Change, selected: Selection) -> bytes:
+def _event(watch: OpenWatch, change: LogEntry, selected: Selection) -> bytes:
     """One change as this watch's selection sees it: what leaves the selection is deleted for its client."""
     was = change.old is not None and selected(change.old)
     if change.new is not None and selected(change.new):
