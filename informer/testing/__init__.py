@@ -1,7 +1,11 @@
-"""For your operator's tests: a fake API server, a fake source in memory, and an event loop with virtual time.
+"""Tools for testing an operator without a cluster.
 
-`FakeApiServer` answers over real HTTP and plays every kind of fault (`faults`); `FakeListerWatcher` needs no sockets; on a
-`VirtualTimeLoop` both make minutes of backoff pass in milliseconds. Nothing of this is imported by the library itself.
+- `FakeApiServer` is an in-process API server that speaks real HTTP. The module `faults` injects failures into it.
+- `FakeDeployment` runs several replicas of an operator against that server.
+- `FakeListerWatcher` is an in-memory source for unit tests that need no HTTP.
+- `VirtualTimeLoop` is an event loop that skips waiting, so minutes of backoff pass in milliseconds.
+
+Your program does not load this package unless it imports it.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ __all__ = [
     "run",
 ]
 
-# The virtual loop alone is often all that is wanted, and it must not cost an import of aiohttp.
+# These names are imported on first use, so that a test that needs only the virtual loop does not import aiohttp.
 _LAZY: Final = {
     "End": "apiserver.exchange",
     "FakeApiServer": "server",

@@ -1,4 +1,4 @@
-"""The state behind a fake API server: resources, objects with the API's rules, versions and history, without any HTTP."""
+"""`FakeCluster`: the object store behind `FakeApiServer` and `FakeListerWatcher`. It involves no HTTP."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ _AS_GIVEN: Final = WriteOptions(direct=True)
 
 
 class FakeCluster:
-    """Objects in memory that behave as an API server's: what `FakeApiServer` serves over HTTP and `FakeListerWatcher` without.
+    """An in-memory object store that follows the API server's rules for resource versions, finalizers and status.
+
+    `FakeApiServer` is a `FakeCluster` that also serves its objects over HTTP, and `FakeListerWatcher` reads from a
+    `FakeCluster` directly. Methods that take a resource raise `LookupError` if the resource has not been added.
 
     Args:
-        resources: what exists; more with `add_resource`.
-        now: the wall clock for timestamps; by default it moves with a virtual loop.
-        seed: for uids and generated names, which repeat from run to run.
+        resources: The resources that exist initially. Add more later with `add_resource`.
+        now: Returns the time for timestamps. The default follows the clock of a virtual loop.
+        seed: The seed for UIDs and generated names, which are therefore the same in every test run.
     """
 
     def __init__(
@@ -51,16 +54,22 @@ class FakeCluster:
         typed_items: bool = False,
         validate: Validator | None = None,
     ) -> None:
-        """Serve a resource, as installing its CRD does.
+        """Start serving a resource, as if its CRD had been installed.
 
         Args:
-            resource: what to serve; give the `kind` of a custom resource, or it is guessed from the plural.
-            status: whether it has a status subresource; by default as its kind has it, and custom resources do.
-            scale: whether it has a scale subresource, for `spec.replicas`; by default as its kind has it, and custom resources
-                do not.
-            typed_items: whether items inside a LIST carry `kind` and `apiVersion`: custom resources' do, built-in kinds'
-                do not (kubernetes#3030).
-            validate: checks each new state that comes by API; yields (field path, what is wrong).
+            resource: The resource to serve. Set `kind` for a custom resource; otherwise it is guessed from the
+                plural.
+            status: Whether the resource has a `status` subresource. By default, a built-in resource behaves as in
+                Kubernetes, and a custom resource has the subresource.
+            scale: Whether the resource has a `scale` subresource for `spec.replicas`. By default, a built-in
+                resource behaves as in Kubernetes, and a custom resource does not have the subresource.
+            typed_items: Whether the items in a LIST response of a built-in resource include `kind` and `apiVersion`,
+                which Kubernetes omits (kubernetes#3030). The items of a custom resource always include them.
+            validate: Called with each object that is about to be created or changed, except by `put_raw`. It yields
+                a `(field path, message)` pair for each problem, and the write is then rejected with 422.
+
+        Raises:
+            ValueError: The resource is already served.
         """
         path = _path(resource)
         if path in self._served:
@@ -73,7 +82,7 @@ class FakeCluster:
         self._removed.discard(path)
 
     def remove_resource(self, resource: Resource) -> None:
-        """Stop serving a resource, as deleting its CRD does: its objects are deleted, and its paths are 404."""
+        """Delete a resource and all its objects, as if its CRD had been deleted. Finalizers are ignored."""
         served = self._find(resource)
         for key in list(served.table.objects):
             self._objects.remove(served, key)
@@ -83,20 +92,35 @@ class FakeCluster:
     # ------------------------------------------------------------------ objects, without HTTP
 
     def create(self, resource: Resource, obj: Mapping[str, Any]) -> dict[str, Any]:
-        """Create an object and return it as stored. Its namespace is `metadata.namespace`, or `default`; status is kept.
+        """Create an object. Unlike a POST request, this also stores the object's `status`.
+
+        Args:
+            resource: The object's resource.
+            obj: The object. `apiVersion` and `kind` may be omitted, and `metadata.namespace` defaults to `default`.
+
+        Returns:
+            A copy of the stored object, with its UID and resource version.
 
         Raises:
-            StatusError: as the API would refuse it.
+            StatusError: The object already exists (409) or is invalid (422).
         """
         served = self._find(resource)
         namespace = (obj.get("metadata") or {}).get("namespace")
         return self._objects.create(served, self._key(served, "", namespace)[0], obj, _AS_GIVEN).copy()
 
     def update(self, resource: Resource, obj: Mapping[str, Any]) -> dict[str, Any]:
-        """Replace an object, status included. Only a `metadata.resourceVersion` inside is compared.
+        """Replace an object. Unlike a PUT request, this also replaces the object's `status`.
+
+        Args:
+            resource: The object's resource.
+            obj: The whole new object. If it has a `metadata.resourceVersion`, that version must be the current one.
+
+        Returns:
+            A copy of the stored object.
 
         Raises:
-            StatusError: as the API would refuse it.
+            StatusError: The object does not exist (404), has another resource version or UID (409), or is invalid
+                (422).
         """
         served, meta = self._find(resource), obj.get("metadata") or {}
         key = self._key(served, meta.get("name", ""), meta.get("namespace"))
@@ -110,10 +134,20 @@ class FakeCluster:
         *,
         namespace: str | None = None,
     ) -> dict[str, Any]:
-        """Apply a merge patch (a dict) or a JSON patch (a list), also to the status.
+        """Patch an object. Unlike a PATCH request, this can also change the object's `status`.
+
+        Args:
+            resource: The object's resource.
+            name: The object's name.
+            patch: A dict for a JSON merge patch, or a list of operations for a JSON patch.
+            namespace: The object's namespace. For a namespaced resource, the default is `default`.
+
+        Returns:
+            A copy of the stored object.
 
         Raises:
-            StatusError: as the API would refuse it.
+            StatusError: The object does not exist (404), the patch names an outdated resource version (409), or the
+                patch or its result is invalid (422).
         """
         served = self._find(resource)
         return self._objects.patch(served, self._key(served, name, namespace), patch, _AS_GIVEN).copy()
@@ -121,19 +155,29 @@ class FakeCluster:
     def delete(
         self, resource: Resource, name: str, *, namespace: str | None = None, propagation: Propagation | None = None
     ) -> None:
-        """Delete an object; finalizers hold it as they do on a real server. `propagation` is the `propagationPolicy`.
+        """Delete an object. If it has finalizers, it gets a `deletionTimestamp` and remains until they are removed.
+
+        A pod is treated like any other object: it has no grace period.
+
+        Args:
+            resource: The object's resource.
+            name: The object's name.
+            namespace: The object's namespace. For a namespaced resource, the default is `default`.
+            propagation: The `propagationPolicy` of the deletion. `finish_deletions` describes its effect.
 
         Raises:
-            StatusError: 404.
+            StatusError: The object does not exist (404).
         """
         served = self._find(resource)
         self._objects.delete(served, self._key(served, name, namespace), propagation=propagation)
 
     @property
     def finish_deletions(self) -> bool:
-        """True (the default) when the finalizer that a DELETE adds, `orphan` or `foregroundDeletion`, is removed at once.
+        """Whether an orphaning or foreground deletion completes immediately. The default is True.
 
-        There is no garbage collector, so dependents are never changed. Set this to False to play its part in the test.
+        Such a deletion adds the finalizer `orphan` or `foregroundDeletion`, which the garbage collector of a real
+        cluster removes later. Set this to False to keep the finalizer until the test removes it. There is no garbage
+        collector here, so dependents are never changed in either case.
         """
         return self._objects.finish_deletions
 
@@ -142,10 +186,15 @@ class FakeCluster:
         self._objects.finish_deletions = finish
 
     def get(self, resource: Resource, name: str, *, namespace: str | None = None) -> dict[str, Any]:
-        """One object.
+        """Return a copy of an object, as a plain dict.
+
+        Args:
+            resource: The object's resource.
+            name: The object's name.
+            namespace: The object's namespace. For a namespaced resource, the default is `default`.
 
         Raises:
-            StatusError: 404.
+            StatusError: The object does not exist (404).
         """
         served = self._find(resource)
         return served.get(self._key(served, name, namespace)).copy()
@@ -153,7 +202,16 @@ class FakeCluster:
     def objects(
         self, resource: Resource, *, namespace: str | None = None, label_selector: str = ""
     ) -> list[dict[str, Any]]:
-        """All objects, or those of a namespace and a label selector, sorted by key. Bytes that do not decode raise ValueError."""
+        """Return copies of a resource's objects, as plain dicts sorted by namespace and name.
+
+        Args:
+            resource: The resource to list.
+            namespace: If given, only objects in this namespace are returned.
+            label_selector: If given, only matching objects are returned. The syntax is that of `kubectl -l`.
+
+        Raises:
+            ValueError: The selector is malformed, or `put_raw` stored bytes that are not valid JSON.
+        """
         matches = compile_label_selector(label_selector)
         stored = sorted(self._find(resource).table.objects.items())
         return [one.copy() for key, one in stored if namespace in (None, key[0]) and matches(one.labels)]
@@ -161,13 +219,16 @@ class FakeCluster:
     def put_raw(
         self, resource: Resource, name: str, raw: bytes | Callable[[str], bytes], *, namespace: str | None = None
     ) -> str:
-        """Store bytes as they are, as an older server may have left them: no validation sees them, no field is set.
+        """Store arbitrary bytes as an object, without validating them or setting any field.
+
+        Use this to simulate an object that is corrupt, or that was stored before a schema became stricter.
 
         Args:
-            resource: where.
-            name: the key under which to store them, whatever they say themselves.
-            raw: the bytes (one line, since a watch sends lines); a callable gets the new resource version.
-            namespace: `default` when not given.
+            resource: The resource to store the bytes under.
+            name: The name to store the bytes under, regardless of any name that they contain.
+            raw: The bytes, or a function that receives the new resource version and returns the bytes. They must not
+                contain a newline, because a watch sends one event per line.
+            namespace: The namespace to store the bytes under. For a namespaced resource, the default is `default`.
 
         Returns:
             The new resource version.
@@ -179,7 +240,10 @@ class FakeCluster:
 
     @property
     def resource_version(self) -> str:
-        """The version of the newest write, over all resources."""
+        """The resource version of the latest write to any resource.
+
+        Assign a higher version to skip ahead. Assigning a lower version raises `ValueError`; use `restore` for that.
+        """
         return str(self._history.version)
 
     @resource_version.setter
@@ -189,26 +253,40 @@ class FakeCluster:
         self._history.version = int(version)
 
     def compact(self, version: str | None = None) -> None:
-        """Forget all changes up to a version (default: the newest), as etcd's compaction does.
+        """Discard the history of changes up to a resource version, as etcd compaction does.
 
-        Afterwards a LIST by an older exact version or continue token, and a WATCH from an older version, get 410 Expired; an
-        open watch that has not sent what was forgotten gets the ERROR event.
+        Afterwards, these requests fail with 410 Expired: a WATCH from an older version, and a LIST at an older exact
+        version or with an older continue token. An open watch that had not yet sent a discarded change ends with an
+        ERROR event.
+
+        Args:
+            version: The last resource version to discard. The default is the current version.
+
+        Raises:
+            ValueError: The version is newer than the current version.
         """
         self._history.compact(self._history.version if version is None else int(version))
 
     def restore(self, version: str) -> None:
-        """Go back to an earlier version, counter and all, as after an etcd restore; open watches are cut off.
+        """Roll all objects back to an earlier resource version, as restoring an etcd backup does.
 
-        A client that watches on from a later version hears nothing until the counter has caught up (kubernetes#107457).
+        The resource version counter is rolled back too. A client that watches from a later version therefore
+        receives no events until the counter has caught up (kubernetes#107457).
+
+        Args:
+            version: An earlier value of `resource_version`.
+
+        Raises:
+            ValueError: The version has been compacted, or is newer than the current version.
         """
         self._history.restore(int(version))
 
     def drop_events(self) -> AbstractContextManager[None]:
-        """Inside the block, changes are stored but no watch ever hears of them."""
+        """Return a context manager inside which changes are stored, but never sent as watch events."""
         return self._history.silence()
 
     def table(self, resource: Resource) -> tuple[Served, History]:
-        """The inside, for other fakes of this package: a resource's table and the history it is part of."""
+        """Return the internal storage of a resource and the shared history. Only this package's fakes need them."""
         return self._find(resource), self._history
 
     def _find(self, resource: Resource) -> Served:

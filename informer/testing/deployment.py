@@ -1,4 +1,4 @@
-"""An operator as a Deployment runs it: in several replicas, each of which is started again when it ends."""
+"""`FakeDeployment`: runs several replicas of an operator, and restarts a replica that has lost leadership."""
 
 from __future__ import annotations
 
@@ -20,17 +20,18 @@ _PATIENCE = 300.0
 
 
 class FakeDeployment:
-    """Runs replicas of an operator on a `FakeApiServer`, and lets them lose the server and the lease.
+    """Runs replicas of an operator against a `FakeApiServer`, and simulates outages and lost leadership.
 
-    A replica that has lost its lease ends, as a process does, and is started again a second later. Whatever else ends one is a
-    bug, which `stop()` raises.
+    Each replica is a task with its own `Manager` and leader election. A replica that loses the Lease exits with
+    `NotLeaderError` and is restarted one second later. Any other exception is considered a bug in the operator, and
+    `leader()` or `stop()` raises it.
 
     Args:
-        server: Where they work.
+        server: The server that the replicas connect to. It must be running before `start()` is called.
 
     Attributes:
-        server: The same.
-        managers: That of each replica, the latest.
+        server: The server that the replicas connect to.
+        managers: The current `Manager` of each replica. A restarted replica gets a new `Manager`.
     """
 
     def __init__(self, server: FakeApiServer) -> None:
@@ -49,13 +50,21 @@ class FakeDeployment:
         replicas: int = 1,
         name: str = "operator",
     ) -> Manager:
-        """Start the replicas; returns the manager of the one that leads first.
+        """Start the replicas, and wait until one of them is the leader.
 
         Args:
-            operate: The program: gets a `Manager`, enters it, adds informers and controllers, and awaits `manager.run()`.
-            resources: What the server has to serve beside Leases and Events.
-            replicas: How many there are.
-            name: Of the managers, and so of the Lease.
+            operate: Your operator. It receives a `Manager`, enters it with `async with`, adds informers and
+                controllers, and awaits `manager.run()`.
+            resources: The resources to add to the server. Leases and Events are added automatically.
+            replicas: The number of replicas.
+            name: The name of each `Manager`, which is also the name of the Lease.
+
+        Returns:
+            The `Manager` of the leader.
+
+        Raises:
+            ValueError: The server already serves one of the resources.
+            TimeoutError: No replica became the leader within 300 seconds, or every replica returned.
         """
         self._name = name
         for resource in (*resources, LEASES, EVENTS):
@@ -74,7 +83,7 @@ class FakeDeployment:
                     port=None,
                     handle_signals=False,
                     options=InformerOptions(registry=CollectorRegistry()),
-                    on_fatal=lambda _reason: None,  # it is in the log; the process has other tests to run
+                    on_fatal=lambda _reason: None,  # the reason is already logged, and the test process must not exit
                 )
                 self.managers[number : number + 1] = [manager]
                 try:
@@ -85,10 +94,13 @@ class FakeDeployment:
                     return
 
     async def leader(self) -> Manager:
-        """Wait for a replica that leads; returns its manager. Raises what has ended a replica.
+        """Wait until a replica is the leader, and return its `Manager`.
+
+        If a replica has crashed, its exception is raised instead.
 
         Raises:
-            TimeoutError: none does, and none will: the program does not await `manager.run()`, or returns.
+            TimeoutError: No replica became the leader within 300 seconds, or every replica returned. Usually the
+                operator does not await `manager.run()`.
         """
         end = asyncio.get_running_loop().time() + _PATIENCE
         while asyncio.get_running_loop().time() < end:
@@ -106,21 +118,26 @@ class FakeDeployment:
         )
 
     async def outage(self, seconds: float) -> None:
-        """Take the API server away for so many seconds."""
+        """Stop the API server, wait for the given number of seconds, and start the server again."""
         await self.server.stop()
         await asyncio.sleep(seconds)
         await self.server.start()
 
     def take_lease(self) -> None:
-        """Give the lease to a process that does not exist: the leader ends, and 15 s later a replica takes over."""
+        """Assign the Lease to a holder that does not exist.
+
+        The leader exits when it notices the loss. A replica takes over when the Lease expires, 15 seconds later.
+        """
         holder = {"holderIdentity": "nobody", "leaseDurationSeconds": 15}
         self.server.patch(LEASES, self._name, {"spec": holder}, namespace="default")
 
     async def stop(self) -> None:
-        """End all replicas as SIGTERM does. Raises what has ended one before.
+        """Shut all replicas down gracefully, as SIGTERM would.
+
+        If a replica has crashed, its exception is raised.
 
         Raises:
-            TimeoutError: a program goes on although its manager was stopped. It is cancelled.
+            TimeoutError: A replica was still running 300 seconds after its `Manager` stopped, and was cancelled.
         """
         self._stopped = True
         for manager in self.managers:

@@ -1,10 +1,10 @@
-"""The subresource `pods/eviction` for a `FakeApiServer`: PodDisruptionBudgets are checked in the order of the real handler.
+"""The `pods/eviction` subresource for a `FakeApiServer`. It checks PodDisruptionBudgets (PDBs) as Kubernetes does.
 
     async with FakeApiServer([PODS, BUDGETS]) as server:
         evictions = FakeEvictions(server)
         server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
 
-There is no disruption controller: a test writes a budget's status, as it does against a bare API server.
+There is no disruption controller, so the test has to write the status of each PDB.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
 BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", kind="PodDisruptionBudget")
 BETA_BUDGETS: Final = Resource("policy", "v1beta1", "poddisruptionbudgets", kind="PodDisruptionBudget")
-"""For a server before 1.21; then Eviction is served as policy/v1beta1 too."""
+"""PDBs as Kubernetes served them before 1.21. With this resource, `FakeEvictions` serves Eviction as policy/v1beta1."""
 
 _TOO_MANY: Final = "Cannot evict pod as it would violate the pod's disruption budget."
 _SEVERAL: Final = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support."
@@ -35,13 +35,21 @@ _RETRY: Final = 10
 
 @define(eq=False)
 class FakeEvictions:
-    """Serves evictions on a fake server from the moment it is made.
+    """Adds the Eviction API to a `FakeApiServer`. Creating the instance registers the subresource.
+
+    An eviction is checked against the stored status of the pod's PodDisruptionBudget (PDB). If the PDB allows it,
+    `disruptionsAllowed` is decremented and the pod is deleted. Nothing else updates a PDB's status, so the test has
+    to do that.
+
+    There is no kubelet, so an evicted pod disappears immediately unless it has a finalizer. A pod without
+    `status.conditions` counts as ready.
 
     Attributes:
-        server: serves pods already, and from now on budgets too.
-        budgets: the resource the budgets are read from; its version is also that of the Eviction it understands.
-        evicted: `namespace/name` of each pod evicted so far, oldest first; a dry run is not.
-        terminating: namespaces that are being deleted: 403 with the cause NamespaceTerminating.
+        server: The server, which must already serve pods. The PDB resource is added if it is missing.
+        budgets: The PDB resource. Its API version is also the version of the Eviction API.
+        evicted: The `namespace/name` of each pod evicted so far, oldest first. Dry runs are not included.
+        terminating: Add a namespace to this set to simulate its deletion. Evictions in it then fail with 403 and the
+            cause `NamespaceTerminating`.
     """
 
     server: FakeApiServer
@@ -59,7 +67,7 @@ class FakeEvictions:
 
     @property
     def discovery(self) -> Mapping[str, str]:
-        """The entry of the subresource in `/api/v1`, beside its name."""
+        """The group, version and kind that API discovery reports for `pods/eviction`."""
         return {"group": "policy", "version": self.budgets.version, "kind": "Eviction"}
 
     def deny(
@@ -70,23 +78,38 @@ class FakeEvictions:
         webhook: str = "evictions.example.test",
         when: Callable[[Mapping[str, Any]], bool] = lambda _pod: True,
     ) -> None:
-        """Have an admission webhook deny evictions of the pods for which `when(pod)` is true, until `allow`."""
+        """Simulate an admission webhook that denies evictions, until `allow` is called.
+
+        Args:
+            message: The reason that the webhook gives.
+            code: The HTTP status code of the response.
+            webhook: The webhook's name, which appears in the error message.
+            when: Receives the pod as a dict and returns whether to deny its eviction. By default, all are denied.
+        """
         text = f'admission webhook "{webhook}" denied the request: {message}'
         self._denials.append((StatusError(code, "", text), when))
 
     def allow(self) -> None:
-        """Take back every `deny`."""
+        """Undo every `deny` call."""
         self._denials.clear()
 
     def overload(self, *, times: int | None = 1, retry_after: int | None = 1) -> Rule:
-        """Answer the next evictions as an overloaded server does: 429 in plain text, without a Status."""
+        """Reject the next evictions as an overloaded API server does: with a plain-text 429 instead of a Status.
+
+        Args:
+            times: The number of evictions to reject, or None for no limit.
+            retry_after: The value of the Retry-After header in seconds, or None to omit the header.
+
+        Returns:
+            The fault rule, which can be passed to `server.faults.remove`.
+        """
         headers = {} if retry_after is None else {"Retry-After": str(retry_after)}
         text = "Too many requests, please try again later."
         answer = Answer(429, text, content_type="text/plain; charset=utf-8", headers=headers)
         return self.server.faults.add(match("create", PODS, subresource="eviction"), answer, times=times)
 
     async def __call__(self, call: SubresourceCall) -> tuple[int, Any]:
-        """Answer one eviction, as `EvictionREST.Create` of kubernetes/kubernetes `registry/core/pod/storage` does."""
+        """Handle one eviction, following `EvictionREST.Create` in Kubernetes' `pkg/registry/core/pod/storage`."""
         body = self._check_body(call)
         dry_run = call.request.query.get("dryRun") == "All"
         if call.namespace in self.terminating:
@@ -97,7 +120,8 @@ class FakeEvictions:
                 raise refusal
         if not _unprotected(pod):
             self._ask_budgets(pod, dry_run=dry_run)
-        # Only now, so that a replaced pod uses its namesake's headroom up; seen on 1.20.
+        # The real server checks the UID precondition after the PDB (seen on 1.20). A request for a pod that has been
+        # replaced under the same name therefore still uses up an allowed disruption.
         options = body.get("deleteOptions") or {}
         wanted, uid = (options.get("preconditions") or {}).get("uid"), pod["metadata"]["uid"]
         if wanted is not None and wanted != uid:
@@ -114,7 +138,7 @@ class FakeEvictions:
         if not isinstance(body, Mapping):
             raise StatusError(400, "BadRequest", "the body is not an Eviction")
         version = f"policy/{self.budgets.version}"
-        understood = {version, "policy/v1beta1"}  # a newer server still reads the older one
+        understood = {version, "policy/v1beta1"}  # newer servers still accept v1beta1
         if body.get("apiVersion") not in understood:
             said = body.get("apiVersion")
             text = f"the API version in the data ({said}) does not match the expected API version ({version})"
@@ -136,7 +160,7 @@ class FakeEvictions:
         name, status = budget["metadata"]["name"], budget.get("status") or {}
         allowed, disrupted = status.get("disruptionsAllowed", 0), status.get("disruptedPods") or {}
         if status.get("observedGeneration", 0) < budget["metadata"].get("generation", 0):
-            # 1.20 sends neither the header nor the detail.
+            # Kubernetes 1.20 sends neither the Retry-After header nor `retryAfterSeconds`.
             retry = None if self.budgets.version == "v1beta1" else _RETRY
             _too_many_requests(f"The disruption budget {name} is still being processed by the server.", retry)
         if allowed < 0:
@@ -162,10 +186,20 @@ def budget(
     expected: int | None = None,
     namespace: str = "default",
 ) -> dict[str, Any]:
-    """A PodDisruptionBudget whose status has been observed: for `server.create(BUDGETS, ...)`.
+    """Build a PodDisruptionBudget (PDB) with an up-to-date status, to pass to `server.create(BUDGETS, ...)`.
 
-    `expected` counts its pods, healthy or not. By default a closed budget lacks one pod, and so can open by itself. With
-    `expected=healthy` it cannot, and a drain asks each of its pods at once.
+    Args:
+        name: The PDB's name.
+        match_labels: The labels of the pods that the PDB selects.
+        allowed: The number of evictions that the PDB currently allows (`disruptionsAllowed`).
+        healthy: The number of healthy pods (`currentHealthy`). `minAvailable` is set to `healthy - allowed`.
+        expected: The total number of pods (`expectedPods`). The default is `healthy`, plus one if `allowed` is 0,
+            which describes a PDB that will allow an eviction once its missing pod is ready. With `allowed=0` and
+            `expected=healthy`, the PDB can never allow an eviction, and a drain tries each of its pods immediately.
+        namespace: The PDB's namespace.
+
+    Returns:
+        The PDB as a dict.
     """
     if expected is None:
         expected = healthy + (allowed == 0)
@@ -192,7 +226,7 @@ def _spares_unready(budget: Mapping[str, Any], pod: Mapping[str, Any]) -> bool:
     if any(one.get("type") == "Ready" and one.get("status") == "True" for one in conditions):
         return False
     if not conditions:
-        return False  # a test that does not care about readiness
+        return False  # tests often omit the conditions, and such a pod counts as ready
     status = budget.get("status") or {}
     healthy, desired = status.get("currentHealthy", 0), status.get("desiredHealthy", 0)
     return budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow" or bool(healthy >= desired > 0)
@@ -212,9 +246,9 @@ def _selects(budget: Mapping[str, Any], labels: Mapping[str, str], version: str)
             "DoesNotExist": f"!{key}",
         }
         if one.get("operator") not in texts:
-            return False  # what cannot be understood selects nothing
+            return False  # an invalid selector matches no pod
         parts.append(texts[one["operator"]])
-    # policy/v1 reads the empty selector as every pod, v1beta1 as none.
+    # An empty selector matches every pod in policy/v1, and no pod in policy/v1beta1.
     return bool(parts or version != "v1beta1") and compile_label_selector(",".join(parts))(labels)
 
 

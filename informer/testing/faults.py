@@ -1,7 +1,8 @@
-"""Everything that goes wrong between a client and its API server, as small parts that can be combined.
+"""Composable faults that a `FakeApiServer` can inject into its responses.
 
-A fault is an async callable that gets the exchange and a function that goes on with the proper answer. The classes here
-cover the incidents known from issue trackers; any function of that shape will do. All waiting is on the loop's clock.
+Register a fault with `server.faults.add(match(...), fault)`. The classes here reproduce failures that have been
+reported for real clusters. To write your own fault, implement the `Fault` protocol. All delays use the event loop's
+clock, so they take no real time on a `VirtualTimeLoop`.
 """
 
 from __future__ import annotations
@@ -45,15 +46,19 @@ Proceed: TypeAlias = Callable[[], Awaitable[None]]
 
 
 class Fault(Protocol):
-    """A function that answers a request itself, or changes the exchange and proceeds."""
+    """The protocol of a fault: an async callable that intercepts one request, like HTTP middleware.
+
+    It receives the `Exchange` and an async function `proceed`. It can either send a response of its own through the
+    exchange, or await `proceed()` to let the server handle the request normally.
+    """
 
     async def __call__(self, exchange: Exchange, proceed: Proceed, /) -> None:
-        """Play the fault once."""
+        """Apply the fault to one request."""
 
 
 @frozen
 class Pass:
-    """No fault: lets a request through, so that the next one can be hit."""
+    """Handles the request normally. Add it before another rule to make that rule affect a later request."""
 
     async def __call__(self, _exchange: Exchange, proceed: Proceed, /) -> None:
         await proceed()
@@ -61,7 +66,11 @@ class Pass:
 
 @frozen
 class Delay:
-    """The proper answer, so many seconds late."""
+    """Waits before the server handles the request normally.
+
+    Attributes:
+        seconds: The length of the delay.
+    """
 
     seconds: float
 
@@ -72,14 +81,14 @@ class Delay:
 
 @frozen
 class Answer:
-    """A whole answer of your own: an overloaded proxy's text, a login page, a Status.
+    """Sends a fixed response instead of handling the request, such as a proxy's error page or a login page.
 
     Attributes:
-        status: HTTP status.
-        body: bytes, text, or what is to be JSON.
-        content_type: the Content-Type header.
-        headers: further headers, such as Retry-After.
-        pretty: indent the JSON, as servers do for some clients (kube-rs/kube#1986).
+        status: The HTTP status code.
+        body: The response body. Bytes and strings are sent unchanged, and any other value is encoded as JSON.
+        content_type: The value of the Content-Type header.
+        headers: Additional response headers, such as Retry-After.
+        pretty: Whether to indent a JSON body, as the API server does for some clients (kube-rs/kube#1986).
     """
 
     status: int = 200
@@ -104,7 +113,19 @@ def status_answer(
     retry_after: int | None = None,
     pretty: bool = False,
 ) -> Answer:
-    """A refusal shaped as the API server's: a Status, with `Retry-After` also as a header."""
+    """Build a fault that rejects the request with a Kubernetes `Status` object, as the API server would.
+
+    Args:
+        code: The HTTP status code, such as 409.
+        reason: The machine-readable reason, such as `"Conflict"`.
+        message: The human-readable message.
+        causes: The entries of `details.causes`.
+        retry_after: Seconds to send both in the Retry-After header and in `details.retryAfterSeconds`.
+        pretty: Whether to indent the JSON.
+
+    Returns:
+        The fault, to pass to `Faults.add`.
+    """
     details: dict[str, Any] = {}
     if causes:
         details["causes"] = [dict(cause) for cause in causes]
@@ -117,16 +138,28 @@ def status_answer(
 
 @frozen
 class Wait:
-    """In a script: so many seconds of silence."""
+    """A step of a `Script` during which nothing is sent.
+
+    Attributes:
+        seconds: The length of the pause.
+    """
 
     seconds: float
 
 
 @frozen(init=False)
 class Script:
-    """An answer written step by step: bytes (each one a chunk), `Wait(seconds)`, and at last an `End`; without one, CLOSE.
+    """Sends a response step by step instead of handling the request.
 
-    `Script()` is the clean end of an empty body (kubernetes#104171); `Script(half, End.STALL)` half a body, then silence.
+    For example, `Script()` sends an empty body that ends cleanly (kubernetes#104171). `Script(data, End.STALL)`
+    sends some bytes and then goes silent.
+
+    Attributes:
+        steps: The positional arguments. Bytes are sent as one HTTP chunk, a `Wait` pauses, and an `End` ends the
+            response. Without an `End`, the response ends cleanly after the last step.
+        status: The HTTP status code.
+        content_type: The value of the Content-Type header.
+        headers: Additional response headers.
     """
 
     steps: tuple[bytes | Wait | End, ...]
@@ -158,10 +191,10 @@ class Script:
 
 @frozen
 class NoAnswer:
-    """The connection was accepted and the request read, but not even headers come back.
+    """Reads the request but sends no response, not even headers. The request is not processed.
 
     Attributes:
-        end: `STALL` for silence, `RESET` or `DROP` for a server that died.
+        end: `End.STALL` keeps the connection open. `End.RESET` and `End.DROP` close it, as a crashed server would.
     """
 
     end: End = End.STALL
@@ -171,18 +204,18 @@ class NoAnswer:
 
 
 def _lines(data: bytes) -> list[bytes]:
-    # Not splitlines(), which would also cut at a carriage return.
+    # `splitlines()` is unsuitable because it also splits at a carriage return.
     return re.findall(rb"[^\n]*\n|[^\n]+", data)
 
 
 @frozen(kw_only=True)
 class Cut:
-    """The proper answer, cut off after so many bytes or complete lines of its body.
+    """Handles the request normally, but truncates the response body.
 
     Attributes:
-        after_bytes: how many bytes pass.
-        after_lines: how many lines pass; of a watch, how many events.
-        then: how it ends.
+        after_bytes: The number of bytes to send before the cut.
+        after_lines: The number of complete lines to send before the cut. In a watch, each line is one event.
+        then: How the response ends at the cut.
     """
 
     after_bytes: int | None = None
@@ -216,11 +249,11 @@ class Cut:
 
 @frozen
 class Drip:
-    """The proper answer, slowly and in small chunks.
+    """Handles the request normally, but sends the response body slowly and in small chunks.
 
     Attributes:
-        bytes_per_second: the pace; None for no waiting, when only the chunks matter.
-        chunk: bytes in each HTTP chunk.
+        bytes_per_second: The transfer rate, or None to split the body into chunks without slowing it down.
+        chunk: The number of bytes in each HTTP chunk.
     """
 
     bytes_per_second: float | None = None
@@ -241,7 +274,12 @@ class Drip:
 
 @frozen
 class Inject:
-    """The proper answer, with extra bytes put in after so many of its lines (0: at its beginning)."""
+    """Handles the request normally, but inserts extra bytes into the response body.
+
+    Attributes:
+        data: The bytes to insert.
+        after_lines: The number of lines to send first. With 0, the bytes are inserted at the start of the body.
+    """
 
     data: bytes
     after_lines: int = field(kw_only=True, default=0)
@@ -266,7 +304,11 @@ class Inject:
 
 @frozen
 class DropEvents:
-    """The proper watch, without the lines the predicate chooses; by default without any."""
+    """Serves a watch normally, but omits some of its events.
+
+    Attributes:
+        when: Receives each event as a line of JSON and returns whether to omit it. By default, all are omitted.
+    """
 
     when: Callable[[bytes], bool] = lambda _line: True
 
@@ -281,7 +323,11 @@ class DropEvents:
 
 @frozen(init=False)
 class Together:
-    """Several faults at once; the first is nearest to the client."""
+    """Applies several faults to the same request.
+
+    Attributes:
+        faults: The positional arguments. They are nested like middleware, and the first is closest to the client.
+    """
 
     faults: tuple[Fault, ...]
 
@@ -298,7 +344,18 @@ class Together:
 
 @frozen(kw_only=True)
 class Match:
-    """The requests that a rule is about; None allows any."""
+    """Selects the requests that a fault applies to. Create an instance with `match`.
+
+    A request must satisfy every attribute that is not None.
+
+    Attributes:
+        verb: The RBAC verb, such as `list`, `watch` or `patch`.
+        resource: The requested resource.
+        namespace: The namespace in the URL.
+        name: The object name in the URL.
+        subresource: The subresource, such as `status`.
+        when: A predicate that receives the `RecordedRequest`.
+    """
 
     verb: str | None = None
     resource: Resource | None = None
@@ -308,7 +365,7 @@ class Match:
     when: Callable[[RecordedRequest], bool] | None = None
 
     def __call__(self, request: RecordedRequest) -> bool:
-        """True for a request that the rule is about."""
+        """Return whether a request satisfies all criteria."""
         wanted = (self.verb, self.namespace, self.name, self.subresource)
         found = (request.verb, request.namespace, request.name, request.subresource)
         return (
@@ -327,17 +384,32 @@ def match(
     subresource: str | None = None,
     when: Callable[[RecordedRequest], bool] | None = None,
 ) -> Match:
-    """Select requests by verb (`list`, `watch`, `get`, `create` …), resource, namespace, name, or a predicate."""
+    """Select the requests that a fault applies to. A request must satisfy every argument that is given.
+
+    Args:
+        verb: The RBAC verb: `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`. A
+            server-side apply is a `patch`.
+        resource: The requested resource.
+        namespace: The namespace in the URL. An empty string selects cluster-wide requests.
+        name: The object name in the URL.
+        subresource: The subresource, such as `status`. An empty string selects requests without a subresource.
+        when: A predicate that receives the `RecordedRequest`.
+
+    Returns:
+        The selection, to pass to `Faults.add`.
+    """
     return Match(verb=verb, resource=resource, namespace=namespace, name=name, subresource=subresource, when=when)
 
 
 @define(eq=False)
 class Rule:
-    """A fault in waiting. Returned by `Faults.add`.
+    """A fault together with the requests that it applies to. `Faults.add` creates and returns a rule.
 
     Attributes:
-        hits: how many requests it has hit.
-        left: how many more it will hit; None for no limit.
+        match: Selects the requests.
+        fault: The fault to apply.
+        left: The number of further requests that the rule will affect, or None for no limit.
+        hits: The number of requests that the rule has affected.
     """
 
     match: Match
@@ -348,21 +420,38 @@ class Rule:
 
 @define(eq=False)
 class Faults:
-    """The rules in the order they were added; a request is hit by the first that matches and is not used up.
+    """The fault rules of a server, available as `server.faults`.
 
-    So several calls of `add` for the same requests make a script: the first answer, the second, and so on, then proper answers.
+    Each request is affected by the first rule that matches and is not used up. Several rules for the same requests
+    therefore take effect one after another, and then the server responds normally again.
+
+    Attributes:
+        rules: The rules, in the order in which they were added.
     """
 
     rules: list[Rule] = Factory(list)
 
     def add(self, match: Match, *faults: Fault, times: int | None = 1) -> Rule:
-        """Hit the matching requests with these faults (together) so many times; `times=None` until it is removed."""
+        """Add a rule that applies faults to matching requests.
+
+        Args:
+            match: Selects the requests. Create it with the function `match`.
+            *faults: The faults to apply. Several faults are combined as by `Together`.
+            times: The number of requests to affect, or None to affect all until the rule is removed.
+
+        Returns:
+            The rule. Read its `hits`, or pass it to `remove`.
+        """
         rule = Rule(match, faults[0] if len(faults) == 1 else Together(*faults), times)
         self.rules.append(rule)
         return rule
 
     def remove(self, rule: Rule) -> None:
-        """Let the rule hit no more requests."""
+        """Remove a rule that `add` returned.
+
+        Raises:
+            ValueError: The rule has already been removed.
+        """
         self.rules.remove(rule)
 
     def clear(self) -> None:
@@ -370,7 +459,7 @@ class Faults:
         self.rules.clear()
 
     def take(self, request: RecordedRequest) -> Fault | None:
-        """The fault that hits this request, counted."""
+        """Return the fault of the first applicable rule and count the hit, or return None. The server calls this."""
         for rule in self.rules:
             if rule.left != 0 and rule.match(request):
                 rule.hits += 1

@@ -1,4 +1,4 @@
-"""A `ListerWatcher` over objects in memory, for unit tests: no server, no sockets."""
+"""`FakeListerWatcher`: an in-memory `ListerWatcher` for unit tests that need no server and no sockets."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from informer.testing.cluster import FakeCluster
 from informer.testing.virtual import now as loop_now
 
 Signal: TypeAlias = BaseException | Bookmark | Withheld | None
-"""A message of a test to open watches: an error to raise, an event to deliver, or None for a clean end."""
+"""What a test can send to an open watch: an exception to raise, an event to deliver, or None to end it cleanly."""
 
 
 @define(eq=False)
@@ -41,7 +41,7 @@ class _Watch:
 
 @frozen
 class Call:
-    """One call of `list` or `watch`, with its options and the loop's time."""
+    """A recorded call of `list` or `watch`, with its options and the `loop.time()` at which it was made."""
 
     verb: str
     options: ListOptions | WatchOptions
@@ -49,24 +49,27 @@ class Call:
 
 
 class FakeListerWatcher:
-    """A source whose objects a test creates, changes and deletes, and whose server can fail.
+    """An in-memory `ListerWatcher` whose objects and failures the test controls.
 
-    It follows the API server's rules for versions, pages, expiry and streaming lists. Unlike a server's, its watches end only
-    at `WatchOptions.timeout`, or when the test says so.
+    It follows the API server's rules for resource versions, pagination, expiry and streaming lists. A watch stays
+    open until `WatchOptions.timeout` is over or the test ends it.
 
     Args:
-        resource: what it serves.
-        namespace: the namespace it lists; None for all.
-        label_selector: as in `ApiListerWatcher`.
-        field_selector: as in `ApiListerWatcher`.
-        bookmark_period: seconds between bookmarks; None for none.
-        cluster: objects shared with other sources or a `FakeApiServer`; by default its own.
+        resource: The resource to serve.
+        namespace: The namespace to list and watch, or None for all namespaces.
+        label_selector: If given, only objects that match this label selector are served.
+        field_selector: If given, only objects that match this field selector are served.
+        bookmark_period: Seconds between the bookmarks of a watch, or None to send no periodic bookmarks.
+        cluster: The object store, to share it with other sources or a `FakeApiServer`. It must already serve the
+            resource. By default, the source has a store of its own.
+        now: Returns the time for timestamps, unless `cluster` is given.
 
     Attributes:
-        calls: every call so far.
-        cluster: the objects, with all of `FakeCluster`'s methods.
-        streaming_lists: False to refuse streaming lists with 422, as older servers do.
-        withhold: gets each object and may return a `Withheld` in its place, as a wrapper below would.
+        calls: Every call of `list` and `watch` so far. Each entry has `verb`, `options` and `time`.
+        cluster: The `FakeCluster` that stores the objects.
+        streaming_lists: Set this to False to reject streaming lists with 422, as older API servers do.
+        withhold: A function that receives each object. If it returns a `Withheld` instead of None, the source
+            delivers that in place of the object, which quarantines the object.
     """
 
     def __init__(
@@ -99,7 +102,20 @@ class FakeListerWatcher:
     def create(
         self, name: str, spec: Any = None, *, namespace: str | None = None, labels: Mapping[str, str] | None = None
     ) -> KubeObject:
-        """Create an object; this and the other methods look into the source's own namespace, or `default`, where none is named."""
+        """Create an object.
+
+        Args:
+            name: The object's name.
+            spec: The object's `spec`. The default is an empty dict.
+            namespace: The object's namespace. The default is the source's namespace, or else `default`.
+            labels: The object's labels.
+
+        Returns:
+            The stored object.
+
+        Raises:
+            StatusError: The object already exists (409), or its name or labels are invalid (422).
+        """
         metadata: dict[str, Any] = {"name": name, "labels": dict(labels or {})}
         if self._resource.namespaced:
             metadata["namespace"] = self._in(namespace)
@@ -109,7 +125,20 @@ class FakeListerWatcher:
     def update(
         self, name: str, spec: Any, *, namespace: str | None = None, labels: Mapping[str, str] | None = None
     ) -> KubeObject:
-        """Give an object another spec, and other labels if given."""
+        """Replace an object's `spec`, and optionally its labels.
+
+        Args:
+            name: The object's name.
+            spec: The new `spec`.
+            namespace: The object's namespace. The default is the source's namespace, or else `default`.
+            labels: The new labels, or None to keep the current labels.
+
+        Returns:
+            The stored object.
+
+        Raises:
+            StatusError: The object does not exist (404), or the labels are invalid (422).
+        """
         obj = self.cluster.get(self._resource, name, namespace=self._in(namespace))
         obj["spec"] = spec
         if labels is not None:
@@ -118,38 +147,55 @@ class FakeListerWatcher:
         return self._now(name, namespace)
 
     def delete(self, name: str, *, namespace: str | None = None) -> None:
-        """Delete an object."""
+        """Delete an object.
+
+        Args:
+            name: The object's name.
+            namespace: The object's namespace. The default is the source's namespace, or else `default`.
+
+        Raises:
+            StatusError: The object does not exist (404).
+        """
         self.cluster.delete(self._resource, name, namespace=self._in(namespace))
 
     def fail_lists(self, *errors: BaseException | None) -> None:
-        """Let the next calls of `list` raise these, one each; None lets one through."""
+        """Make the next calls of `list` raise these exceptions, one per call. None lets a call succeed."""
         self._list_errors.extend(errors)
 
     def fail_watches(self, *errors: BaseException | None) -> None:
-        """Let the next openings of a watch raise these, one each; None lets one through."""
+        """Make the next watches raise these exceptions when they are opened, one each. None lets a watch open."""
         self._watch_errors.extend(errors)
 
     def drop_watches(self, signal: Signal = None) -> None:
-        """End all open watches: cleanly, or by raising an error inside them."""
+        """End every open watch.
+
+        Args:
+            signal: None ends each watch cleanly, and an exception is raised inside each watch. A `Bookmark` or a
+                `Withheld` is delivered as an event instead, and the watch stays open.
+        """
         for watch in self._open:
             watch.send(signal)
 
     def bookmark(self, resource_version: str | None = None) -> None:
-        """Send a bookmark into all open watches, by default with the newest version."""
+        """Send a bookmark to every open watch. By default, it carries the current resource version."""
         for watch in self._open:
             watch.send(Bookmark(self.cluster.resource_version if resource_version is None else resource_version))
 
     def compact(self) -> None:
-        """Forget the history: an older version is refused with 410, and an open watch that is behind raises it."""
+        """Discard the history of changes, as etcd compaction does.
+
+        A watch that starts from an older resource version, or that has not yet delivered a discarded change, then
+        fails with 410 Expired.
+        """
         self.cluster.compact()
 
     def count(self, verb: str) -> int:
-        """The number of calls of `list` or `watch`."""
+        """Return how often a method has been called. `verb` is `"list"` or `"watch"`."""
         return sum(call.verb == verb for call in self.calls)
 
     @property
     def open_watches(self) -> int:
-        """Watches being read now."""
+        """The number of watches that are currently open."""
         return len(self._open)
 
     # ------------------------------------------------------------------ the ListerWatcher
@@ -160,9 +206,13 @@ class FakeListerWatcher:
         return self._resource
 
     async def list(self, options: ListOptions, /) -> Page[KubeObject]:
-        """One page; raises `ApiError` as a server would, or the error the test has put in its way."""
+        """Return one page of objects. An exception queued by `fail_lists` is raised instead.
+
+        Raises:
+            ApiError: The resource version or the continue token is invalid or has expired.
+        """
         self._record("list", options)
-        await asyncio.sleep(0)  # a real one never answers before other tasks run
+        await asyncio.sleep(0)  # a real request always yields to other tasks
         if self._list_errors and (error := self._list_errors.popleft()):
             raise error
         served, history = self.cluster.table(self._resource)
@@ -177,7 +227,14 @@ class FakeListerWatcher:
         return Page(good, str(page.version), token, len(objects) - len(good))
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[KubeObject]]]:
-        """An open stream; raises like `list`, when it is opened or while it is read."""
+        """Return an async context manager that opens a watch and yields an iterator over its events.
+
+        Entering it raises an exception queued by `fail_watches`, if there is one.
+
+        Raises:
+            ApiError: On entering or while iterating, if the resource version is invalid or has expired, or if a
+                streaming list is requested while `streaming_lists` is False.
+        """
         return self._watch(options)
 
     @asynccontextmanager

@@ -1,10 +1,10 @@
-"""Fixtures for pytest and pytest-asyncio: virtual time, a fake API server, an operator's replicas on it, and fake sources.
+"""Fixtures for pytest and pytest-asyncio: virtual time, a fake API server, operator replicas and in-memory sources.
 
-Nothing happens until a project asks for it in its top-level `conftest.py`:
+The plugin is not loaded automatically. Enable it in your top-level `conftest.py`:
 
     pytest_plugins = ["informer.testing.pytest_plugin"]
 
-and then nothing happens to a test that asks for none of these fixtures.
+Tests that use none of these fixtures are not affected.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ class MakesSources(Protocol):
     """The type of the fixture `fake_source`."""
 
     def __call__(self, resource: Resource, /, **options: Any) -> FakeListerWatcher:
-        """A source of this resource; the options are `FakeListerWatcher`'s."""
+        """Create a `FakeListerWatcher` for a resource. The options are passed to its constructor."""
         ...
 
 
-# Last, so that a project's own hook decides for the tests it has something to say about.
+# This hook runs last, so that a project's own implementation of it takes precedence.
 @pytest.hookimpl(trylast=True)
 def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """The loop of each asynchronous test: a virtual one where the test asks for it."""
+    """Choose the event loop of an async test: a `VirtualTimeLoop` if the test uses the fixture `virtual_loop`."""
     if VIRTUAL in getattr(item, "fixturenames", ()):
         return {"virtual": VirtualTimeLoop}
     return {"asyncio": asyncio.new_event_loop}
@@ -49,9 +49,12 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> Mapping[str, Callable[[]
 
 @pytest_asyncio.fixture
 async def virtual_loop() -> VirtualTimeLoop:
-    """The loop the test runs on, whose clock jumps. For a whole module: `pytestmark = pytest.mark.usefixtures("virtual_loop")`.
+    """Run the test on a `VirtualTimeLoop`, and return that loop.
 
-    What takes a clock must get this one, or its time stands still: `EvictionThrottle(clock=virtual_loop.time)`.
+    To apply it to a whole module, write `pytestmark = pytest.mark.usefixtures("virtual_loop")`.
+
+    Only the loop's clock is virtual. Pass that clock to anything that takes a `clock` argument, as in
+    `EvictionThrottle(clock=virtual_loop.time)`. Otherwise that object measures real time, which barely advances.
     """
     loop = asyncio.get_running_loop()
     if not isinstance(loop, VirtualTimeLoop):
@@ -64,24 +67,24 @@ async def virtual_loop() -> VirtualTimeLoop:
 
 @pytest_asyncio.fixture
 async def fake_api_server() -> AsyncIterator[FakeApiServer]:
-    """A running `FakeApiServer` that serves nothing yet: `fake_api_server.add_resource(…)`. Its objects go with the test."""
+    """Provide a new, running `FakeApiServer`. It serves no resources until you call `add_resource`."""
     async with FakeApiServer() as server:
         yield server
 
 
 @pytest_asyncio.fixture
 async def fake_api_client(fake_api_server: FakeApiServer) -> AsyncIterator[ApiClient]:
-    """A kubernetes-asyncio `ApiClient` for `fake_api_server`."""
+    """Provide a kubernetes-asyncio `ApiClient` that is connected to `fake_api_server`."""
     async with fake_api_server.api_client() as client:
         yield client
 
 
 @pytest_asyncio.fixture
 async def fake_deployment(
-    virtual_loop: VirtualTimeLoop,  # noqa: ARG001 - so that the test has one
+    virtual_loop: VirtualTimeLoop,  # noqa: ARG001 - requested only to put the test on virtual time
     fake_api_server: FakeApiServer,
 ) -> AsyncIterator[FakeDeployment]:
-    """Runs replicas of your operator on `fake_api_server` and virtual time, with outages and lost leases."""
+    """Provide a `FakeDeployment` on `fake_api_server` and virtual time. Its replicas are stopped after the test."""
     from informer.testing.deployment import FakeDeployment  # noqa: PLC0415 - not every project has an operator
 
     deployment = FakeDeployment(fake_api_server)
@@ -91,10 +94,10 @@ async def fake_deployment(
 
 @pytest.fixture
 def fake_source() -> MakesSources:
-    """Makes sources in memory, `fake_source(PODS, namespace="shop")`, for unit tests.
+    """Provide a function that creates a `FakeListerWatcher`, as in `fake_source(PODS, namespace="shop")`.
 
-    Those of one test share their objects, so that two scopes of one resource see the same ones; `cluster=fake_api_server`
-    shares the server's instead.
+    All sources of one test share a `FakeCluster`, so two sources for the same resource see the same objects. Pass
+    `cluster=fake_api_server` to use that server's objects instead.
     """
     shared = FakeCluster()
 

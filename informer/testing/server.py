@@ -1,4 +1,4 @@
-"""A Kubernetes API server in your test process: real HTTP, any resource, and every kind of fault on request."""
+"""`FakeApiServer`: an in-process Kubernetes API server that serves any resource over HTTP and can inject faults."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ if TYPE_CHECKING:
 
 @frozen
 class SubresourceCall:
-    """A request to a subresource, such as `pods/eviction`, for its handler.
+    """The argument of a `SubresourceHandler`: one request to a subresource such as `pods/eviction`.
 
     Attributes:
-        server: to read and change objects.
-        resource: the parent resource.
-        namespace: empty when cluster-scoped.
-        name: the parent object's name.
-        body: the decoded body, None when there is none.
-        request: everything else that was asked.
+        server: The server that received the request. Use it to read and change objects.
+        resource: The resource of the parent object.
+        namespace: The parent object's namespace, or an empty string if it is cluster-scoped.
+        name: The parent object's name.
+        body: The decoded JSON body, or None if the request has no body.
+        request: The whole request, including its query parameters and headers.
     """
 
     server: FakeApiServer
@@ -52,32 +52,41 @@ class SubresourceCall:
 
 
 SubresourceHandler: TypeAlias = Callable[[SubresourceCall], Awaitable[tuple[int, Any]]]
-"""Answers with HTTP status and JSON body, or raises `StatusError`."""
+"""An async function that handles a `SubresourceCall`.
+
+It returns the HTTP status code and the response body, or raises `StatusError` to reject the request.
+"""
 
 
 class FakeApiServer(FakeCluster):
-    """An API server with its store, its log of changes and its watches, without etcd, controllers and admission.
+    """An in-process Kubernetes API server for tests. It has no etcd, no controllers and no admission plugins.
 
-    Use it as `async with FakeApiServer(resources=[...]) as server:`, or `start()` and `stop()` it; what is stored outlives a
-    stop. It lives on the running loop and takes its time from there, so that on a virtual-time loop minutes cost nothing.
-    Objects are created and changed over HTTP or, without a round trip, with the methods of `FakeCluster`.
+    Use it as `async with FakeApiServer([PODS]) as server:`, or call `start()` and `stop()`. Stored objects survive a
+    restart. The server runs on the current event loop and uses that loop's clock, so on a `VirtualTimeLoop` its
+    timeouts take no real time.
 
-    What it leaves out: namespaces need not exist, defaults are not filled in, and a strategic merge patch (built-in kinds)
-    is applied as a merge patch, and so is an apply to `scale`.
+    The program under test talks to the server over HTTP. The test itself can read and change objects directly, with
+    the synchronous methods inherited from `FakeCluster`.
+
+    Unlike a real API server, it does not require namespaces to exist and does not fill in defaults. It treats a
+    strategic merge patch, and a server-side apply to the `scale` subresource, as a JSON merge patch. There is no
+    kubelet, so a pod never starts, and a deleted pod has no grace period.
 
     Args:
-        resources: what to serve; more with `add_resource`.
-        host: address to listen on.
-        port: 0 for any free one; the port is kept over stop and start.
-        bookmark_period: seconds between bookmarks of a watch that allows them; None for none.
-        now: the wall clock for timestamps and the Date header; by default it moves with a virtual loop.
-        seed: for uids and generated names, which repeat from run to run.
-        git_version: what `/version` says.
+        resources: The resources to serve. Add more later with `add_resource`.
+        host: The address to listen on.
+        port: The port to listen on, or 0 to pick a free port. The server keeps its port when it is restarted.
+        bookmark_period: Seconds between the bookmarks of a watch that allows bookmarks, or None to send no periodic
+            bookmarks.
+        now: Returns the time for timestamps and the Date header. The default follows the clock of a virtual loop.
+        seed: The seed for UIDs and generated names, which are therefore the same in every test run.
+        git_version: The Kubernetes version that `/version` reports. It does not change how the server behaves.
 
     Attributes:
-        requests: every request so far, oldest first.
-        faults: what shall go wrong; see `informer.testing.faults`.
-        watch_rules: how watches behave: bookmarks, streaming lists, expiry.
+        requests: Every HTTP request received so far, oldest first.
+        faults: The rules that inject faults into requests. The module `informer.testing.faults` has the faults.
+        watch_rules: Settings for watches: `bookmark_period`, `final_bookmark`, `streaming_lists`,
+            `expired_in_stream` and `timeout`.
     """
 
     def __init__(
@@ -103,11 +112,15 @@ class FakeApiServer(FakeCluster):
     # ------------------------------------------------------------------ start and stop
 
     async def start(self) -> None:
-        """Listen; again on the same port after a `stop`."""
+        """Start listening. After a `stop()`, the server listens on the same port as before.
+
+        Raises:
+            RuntimeError: The server is already running.
+        """
         await self._site.start()
 
     async def stop(self) -> None:
-        """Cut all connections and refuse new ones. The data stay."""
+        """Stop listening and abort all connections, as a crashed server would. Stored objects are kept."""
         await self._site.stop()
 
     async def __aenter__(self) -> Self:
@@ -121,30 +134,42 @@ class FakeApiServer(FakeCluster):
 
     @property
     def url(self) -> str:
-        """`http://127.0.0.1:port`.
+        """The server's base URL, such as `http://127.0.0.1:40123`.
 
         Raises:
-            RuntimeError: the server has not been started, and has no port yet.
+            RuntimeError: The server has no port yet because it has not been started.
         """
         if not self._site.port:
             raise RuntimeError("the server has no address yet: start it first, with `async with` or `await start()`")
         return f"http://{self._site.host}:{self._site.port}"
 
     def api_client(self, *, token: str | None = None) -> ApiClient:
-        """A new kubernetes-asyncio client for this server, to be used with `async with`."""
-        from kubernetes_asyncio.client import ApiClient, Configuration  # noqa: PLC0415  # 0.3 s and 72 MB
+        """Create a kubernetes-asyncio `ApiClient` for this server. Use it in `async with` so that it is closed.
+
+        Args:
+            token: A bearer token to send with each request. It is only checked if `tokens` is set.
+        """
+        from kubernetes_asyncio.client import ApiClient, Configuration  # noqa: PLC0415  # slow import: 0.3 s, 72 MB
 
         configuration = Configuration(host=self.url)
-        configuration.trust_env = False  # a proxy of the environment cannot reach this process
-        # By default each new connection pool reads the certificates of all public authorities, in 30 ms that stop the loop. In an
-        # outage a leader election makes one every two seconds.
+        configuration.trust_env = False  # an HTTP proxy from the environment could not reach this server
+        # By default, each new connection pool loads all system CA certificates, which blocks the loop for 30 ms. During
+        # an outage, leader election creates a pool every two seconds. A single dummy CA avoids that cost.
         configuration.ssl_ca_cert = str(Path(__file__).with_name("authority.pem"))
         if token is not None:
             configuration.api_key = {"BearerToken": f"Bearer {token}"}
         return ApiClient(configuration)
 
     def kubeconfig(self, path: str | Path, *, token: str | None = None) -> Path:
-        """Write a kubeconfig (as JSON, which is YAML) for kubectl and other programs; returns its path."""
+        """Write a kubeconfig file that points kubectl or another program at this server.
+
+        Args:
+            path: The file to write. Its content is JSON, which is valid YAML.
+            token: A bearer token to put into the file.
+
+        Returns:
+            The path of the file.
+        """
         user = {} if token is None else {"token": token}
         config = {
             "apiVersion": "v1",
@@ -161,52 +186,76 @@ class FakeApiServer(FakeCluster):
     # ------------------------------------------------------------------ clients
 
     def lists(self, resource: Resource | None = None) -> list[RecordedRequest]:
-        """The LIST requests so far, each page counted."""
+        """Return the LIST requests received so far, for one resource or for all. Each page is a request."""
         return self._asked("list", resource)
 
     def watches(self, resource: Resource | None = None) -> list[RecordedRequest]:
-        """The WATCH requests so far."""
+        """Return the WATCH requests received so far, for one resource or for all."""
         return self._asked("watch", resource)
 
     @property
     def open_connections(self) -> int:
-        """Connections that clients hold, idle ones included."""
+        """The number of open client connections, including idle connections."""
         return self._site.open_connections
 
     def open_watches(self, resource: Resource | None = None) -> int:
-        """Watches being served now."""
+        """Return the number of watches that are currently open, for one resource or for all."""
         return len(self._open(resource))
 
     async def wait_until(self, condition: Callable[[], bool], *, timeout: float = 60.0) -> None:  # noqa: ASYNC109  # part of the message
-        """Wait until a condition over this server holds; it is asked again with each request, answer and watch.
+        """Wait until a condition on the server's state is true.
+
+        The condition is evaluated again whenever a request arrives or completes, a watch starts, or a connection
+        opens or closes. Other changes, such as those inside your operator, do not trigger an evaluation.
+
+        Args:
+            condition: A function without arguments, such as `lambda: len(server.objects(PODS)) == 2`.
+            timeout: The longest wait, in seconds of the event loop's clock.
 
         Raises:
-            TimeoutError: not in so many seconds of the loop's time; shows the last requests.
+            TimeoutError: The condition was still false at the timeout. The message lists the last requests.
         """
         await self._site.wait_until(condition, timeout)
 
     def send_to_watches(self, data: bytes, resource: Resource | None = None) -> None:
-        """Send extra bytes, such as a broken line, to all open watches (of a resource)."""
+        """Write raw bytes, such as a malformed event, into every open watch.
+
+        Args:
+            data: The bytes to send. End them with a newline to make them a complete line.
+            resource: If given, only the watches of this resource are affected.
+        """
         for watch in self._open(resource):
             watch.order(self._history.version, data)
 
     def end_watches(self, resource: Resource | None = None, *, end: End = End.CLOSE) -> None:
-        """End all open watches (of a resource): properly, cut off, reset, or silent with the socket open."""
+        """End every open watch after it has sent the events that are already pending.
+
+        Args:
+            resource: If given, only the watches of this resource are affected.
+            end: How each watch ends: cleanly, with a dropped or reset connection, or by going silent.
+        """
         for watch in self._open(resource):
             watch.order(self._history.version, end)
 
     def expire_watches(self, resource: Resource | None = None) -> None:
-        """End all open watches (of a resource) with an ERROR event 410 Expired."""
+        """End every open watch with an ERROR event of status 410 Expired, which makes a client list again.
+
+        Args:
+            resource: If given, only the watches of this resource are affected.
+        """
         for watch in self._open(resource):
             body = api_errors.watch_expired(watch.position, self._history.version).body
             watch.order(self._history.version, b'{"type":"ERROR","object":' + encode(body) + b"}\n")
             watch.order(self._history.version, End.CLOSE)
 
-    # ------------------------------------------------------------------ who may do what
+    # ------------------------------------------------------------------ authentication and RBAC
 
     @property
     def tokens(self) -> set[str] | None:
-        """The bearer tokens that are let in; None accepts every client. Open watches are not asked again."""
+        """The bearer tokens that the server accepts, or None (the default) to accept every request.
+
+        Assign a set to reject all other requests with 401. Watches that are already open are not affected.
+        """
         return self._router.tokens
 
     @tokens.setter
@@ -214,51 +263,90 @@ class FakeApiServer(FakeCluster):
         self._router.tokens = tokens
 
     def forbid(self, resource: Resource, *verbs: str, namespace: str | None = None) -> None:
-        """Answer 403 to these verbs (none: to all), in a namespace or everywhere, until `allow`."""
+        """Reject requests for a resource with 403 Forbidden, as RBAC would, until `allow` is called.
+
+        Args:
+            resource: The resource to deny access to.
+            *verbs: The RBAC verbs to deny, such as `"list"` and `"watch"`. If none is given, all verbs are denied.
+            namespace: If given, only requests for this namespace are denied.
+        """
         self._router.forbid(resource, verbs, namespace)
 
     def allow(self, resource: Resource) -> None:
-        """Take back every `forbid` of a resource."""
+        """Undo every `forbid` call for a resource."""
         self._router.allow(resource)
 
     def role(self, name: str, *, namespace: str | None = None) -> str:
-        """The ClusterRole, as YAML, that allows every request so far and nothing else; with a namespace, the Role there.
+        """Generate the least-privilege RBAC role for all HTTP requests that the server has received.
 
-        What a test does with the methods of this class does not count. Take the role at the end of a test that makes the
-        program do everything it can do. It includes the rights that OpenShift requires for owner references, and those for
-        the Events of a `Manager` that has run in this process.
+        Call this at the end of a test that exercises everything your program does. Direct calls such as
+        `server.create()` are not HTTP requests and add no permissions.
+
+        The role also includes the permissions that OpenShift requires for setting owner references. If a `Manager`
+        in this process has used the server, it includes the permissions for that manager's Events.
+
+        Args:
+            name: The name of the role.
+            namespace: If given, generate a Role in this namespace instead of a ClusterRole.
+
+        Returns:
+            The role as a YAML manifest.
 
         Raises:
-            ValueError: a Role in one namespace cannot allow what was asked for.
+            ValueError: `namespace` was given, but a request was for another namespace or for the whole cluster.
         """
         plurals = {(one.resource.group, one.kind): one.resource.plural for one in self._served.values()}
         for_manager = bool(self.requests) and LAST_ENTERED.get(self.url, 0.0) >= self._made_at
-        # An optional informer asks these, and does without the answer.
+        # An optional informer reads the CRD and the APIService of a removed resource, but works without that
+        # permission.
         needed = [one for one in self.requests if not self._router.asks_for_removed_definition(one)]
         return rbac.role(name, needed, namespace, plurals, for_manager=for_manager)
 
     def add_subresource(self, resource: Resource, name: str, handler: SubresourceHandler) -> None:
-        """Serve POSTs to a subresource, such as `eviction` of pods.
+        """Serve a subresource, such as `eviction` of pods, with a handler of your own.
 
-        A handler of `log` answers GETs, with text. Without one, the log of every pod is empty.
+        The handler receives POST requests. A handler for the subresource `log` also receives GET requests and
+        returns plain text. Without such a handler, the log of every pod is empty.
+
+        Args:
+            resource: The parent resource.
+            name: The name of the subresource.
+            handler: Called with a `SubresourceCall` for each request.
+
+        Raises:
+            LookupError: The parent resource is not served.
         """
 
         async def answer(request: RecordedRequest, body: Any) -> tuple[int, Any]:
             return await handler(SubresourceCall(self, resource, request.namespace, request.name, body, request))
 
-        # It may be of another kind than its parent, as Eviction of policy/v1 is: then the handler says so.
+        # A subresource can have another kind than its parent, such as Eviction in policy/v1. The handler's optional
+        # `discovery` attribute declares that kind.
         discovery = getattr(handler, "discovery", {})
         self._find(resource).subresources[name] = Subresource(answer, discovery)
 
     def remove_resource(self, resource: Resource) -> None:
-        """Stop serving a resource, as deleting its CRD does: its objects are deleted, its watches end, its paths are 404."""
+        """Stop serving a resource, as if its CRD had been deleted.
+
+        Its objects are deleted, its open watches end, and later requests for it get 404.
+
+        Raises:
+            LookupError: The resource is not served.
+        """
         super().remove_resource(resource)
         self.end_watches(resource)
 
     def restore(self, version: str) -> None:
-        """Go back to an earlier version, counter and all, as after an etcd restore; open watches are cut off.
+        """Roll back to an earlier resource version, as restoring an etcd backup does, and drop all open watches.
 
-        A client that watches on from a later version hears nothing until the counter has caught up (kubernetes#107457).
+        The resource version counter is rolled back too. A client that resumes its watch from a later version
+        therefore receives no events until the counter has caught up (kubernetes#107457).
+
+        Args:
+            version: An earlier value of `resource_version`.
+
+        Raises:
+            ValueError: The version has been compacted, or is newer than the current version.
         """
         super().restore(version)
         self.end_watches(end=End.DROP)

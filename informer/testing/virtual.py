@@ -1,7 +1,7 @@
-"""An event loop with virtual time: when nothing is ready, the clock jumps to the next timer instead of waiting for it.
+"""An event loop with virtual time: when no task can run, the clock jumps to the next timer instead of waiting for it.
 
-Ten minutes of backoff pass in milliseconds and always in the same order. Sockets are real: a server and its client may share
-the loop over loopback, because the loop looks at the kernel before each jump.
+Ten minutes of backoff pass in milliseconds, and timers always fire in the same order. Sockets are real. A server and
+its client can share the loop over a loopback connection, because the loop polls for I/O before each jump.
 """
 
 from __future__ import annotations
@@ -23,30 +23,36 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 START: Final = 1000.0
-"""`loop.time()` of a new virtual loop, in seconds. Not zero: a forgotten `or` or a "never" of 0.0 should show."""
+"""The initial `loop.time()` of a virtual loop. It is not zero, to expose code that mistakes 0.0 for "not set"."""
 
 EPOCH: Final = datetime(2026, 1, 1, tzinfo=UTC)
-"""The wall-clock time that belongs to `START`."""
+"""The wall-clock time at which `loop.time()` equals `START`."""
 
 
 class DeadlockError(RuntimeError):
-    """All tasks wait and nothing can wake them: no timer, no I/O, no running thread. Names the waiting tasks."""
+    """A `VirtualTimeLoop` cannot make progress. The message lists the waiting tasks.
+
+    Either all tasks are waiting with no timer or I/O to wake them, or an executor job has exceeded `job_limit`.
+    """
 
 
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
-    """An asyncio loop whose `time()` only moves when all tasks wait for a timer, and then moves there at once.
+    """An asyncio event loop whose clock jumps to the next timer as soon as all tasks are waiting.
 
-    Before a jump it polls the sockets; while any are open it gives the kernel a short real grace to carry bytes from one
-    end of a loopback connection to the other. While jobs of `run_in_executor` (or `asyncio.to_thread`) are running, time
-    stands still and the loop waits for them in real time.
+    The clock does not advance otherwise. While sockets are open, the loop waits briefly in real time before each
+    jump, so that the kernel can deliver data over loopback connections. While a job of `run_in_executor` or
+    `asyncio.to_thread` is running, the clock is frozen and the loop waits for the job in real time.
 
     Args:
-        grace: Real seconds to listen before a jump when sockets are open.
-        silence_limit: Real seconds without timer, I/O or running job after which `DeadlockError` is raised.
-        job_limit: Real seconds to wait for a running executor job while nothing else happens; then `DeadlockError`.
+        grace: Real seconds to wait for I/O before a jump, if any sockets are open.
+        silence_limit: Real seconds to wait if there is no timer, I/O or executor job. Then `DeadlockError` is
+            raised.
+        job_limit: Real seconds to wait for an executor job while nothing else happens. Then `DeadlockError` is
+            raised.
 
     Attributes:
-        wait_for_threads: Set to False where a test wants time to pass while a thread is blocked.
+        wait_for_threads: Set this to False to let the clock advance while an executor job is running, for example to
+            test a timeout on a blocked thread. That also disables `hold`.
     """
 
     def __init__(self, *, grace: float = 0.001, silence_limit: float = 3.0, job_limit: float = 60.0) -> None:
@@ -58,12 +64,16 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().__init__(_JumpingSelector(self))
 
     def time(self) -> float:
-        """The virtual time in seconds; starts at `START`."""
+        """Return the virtual time in seconds. It starts at 1000."""
         return self._now
 
     @contextmanager
     def hold(self) -> Iterator[None]:
-        """Keep time still inside the block, for work the loop cannot see: a plain thread, another process."""
+        """Freeze the clock inside a `with` block.
+
+        Use this while waiting for work that the loop does not know about, such as a subprocess or a plain thread.
+        Otherwise the clock would jump ahead, and timeouts would expire before that work has finished.
+        """
         self._jobs += 1
         try:
             yield
@@ -73,7 +83,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def run_in_executor(  # type: ignore[override]  # typeshed spells the same signature with TypeVarTuple
         self, executor: concurrent.futures.Executor | None, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
-        """As asyncio's, and the job is counted until its thread is done with it, even when its awaiter was cancelled."""
+        """Run a function in an executor, and freeze the clock until it returns, even if its future is cancelled."""
         if executor is None:
             if self._executor is None:
                 self._executor = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="virtual-time")
@@ -86,12 +96,13 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return future
 
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:  # noqa: ARG002, ASYNC109  # the base's signature since 3.12
-        """As asyncio's, without a time limit: virtual time would use it up at once."""
+        """Shut down the default executor. `timeout` is ignored, because it would expire immediately in virtual time."""
         with self.hold():
             await super().shutdown_default_executor()
 
     def _job_is_over(self, _job: concurrent.futures.Future[Any]) -> None:
-        # Runs in the job's thread, after wrap_future's callback: time must not move between the job's end and its result.
+        # This runs in the job's thread, after the callback of `wrap_future`. The job's result thus reaches the loop
+        # before the clock is allowed to advance again.
         if not self.is_closed():
             self.call_soon_threadsafe(self._forget_job)
 
@@ -114,7 +125,7 @@ class _Limits:
 
 @define
 class _JumpingSelector(selectors.BaseSelector):
-    """The loop asks its selector to wait; this one moves the clock instead. That is all a virtual clock needs."""
+    """A selector that advances the loop's virtual clock when the loop asks it to block until the next timer."""
 
     loop: VirtualTimeLoop
     real: selectors.BaseSelector = field(factory=selectors.DefaultSelector)
@@ -123,18 +134,19 @@ class _JumpingSelector(selectors.BaseSelector):
         events = self.real.select(0)
         if events or (timeout is not None and timeout <= 0):
             return events
-        loop, limits = self.loop, self.loop._limits  # noqa: SLF001  # one idea in two classes
+        loop, limits = self.loop, self.loop._limits  # noqa: SLF001  # the selector is part of the loop
         if not loop._time_may_pass():  # noqa: SLF001
             return self._wait_for_job(limits.job)
         if timeout is None:
-            # A thread that is waited for only in name may still wake the loop.
+            # A thread that the loop does not track could still wake it, so wait a while before reporting a deadlock.
             if events := self._listen(limits.silence):
                 return events
             raise DeadlockError(f"nothing can happen any more: no timer, no I/O, no running thread.\n{_waiting(loop)}")
-        # One registered file is the loop's own wake-up pipe.
+        # The loop's own wake-up pipe is always registered, so any further file is a socket.
         files = self.real.get_map()
         if len(files) > 1:
-            # Who wants to write is most often still connecting, and an answer to that is sure to come.
+            # A socket that waits to become writable is usually still connecting. A connection attempt always gets a
+            # result, so it is worth waiting longer.
             connecting = any(key.events & selectors.EVENT_WRITE for key in files.values())
             if events := self.real.select(limits.grace * 20 if connecting else limits.grace):
                 return events
@@ -150,7 +162,7 @@ class _JumpingSelector(selectors.BaseSelector):
         )
 
     def _listen(self, limit: float) -> list[tuple[selectors.SelectorKey, int]]:
-        # A signal may end a select early and empty-handed.
+        # A signal can make `select` return early without any events.
         deadline = time.monotonic() + limit
         while (left := deadline - time.monotonic()) > 0:
             if events := self.real.select(left):
@@ -183,19 +195,29 @@ def _waiting(loop: asyncio.AbstractEventLoop) -> str:
 
 
 def run(coro: Coroutine[Any, Any, T], *, debug: bool | None = None) -> T:
-    """Run one coroutine on a new virtual-time loop, as `asyncio.run` does: tasks, generators and threads are ended after it.
+    """Run a coroutine on a new `VirtualTimeLoop`. This is the virtual-time replacement for `asyncio.run`.
+
+    Afterwards, remaining tasks are cancelled, async generators are closed and the default executor is shut down.
+
+    Args:
+        coro: The coroutine to run.
+        debug: Whether to enable asyncio's debug mode. None keeps asyncio's default.
+
+    Returns:
+        The coroutine's result.
 
     Raises:
-        DeadlockError: all tasks wait for something that cannot happen.
+        DeadlockError: All tasks are waiting for something that cannot happen.
     """
     with asyncio.Runner(loop_factory=VirtualTimeLoop, debug=debug) as runner:
         return runner.run(coro)
 
 
 def now() -> datetime:
-    """The wall-clock time that moves with the running loop: `EPOCH` plus the virtual seconds passed, with time zone.
+    """Return the current date and time in UTC, following the clock of the running `VirtualTimeLoop`.
 
-    On an ordinary loop, or without one, it is the real time, so that one default serves tests and demos.
+    Virtual time starts on 1 January 2026 at midnight. On an ordinary event loop, or outside of any loop, this
+    returns the real time.
     """
     try:
         loop = asyncio.get_running_loop()
@@ -206,18 +228,20 @@ def now() -> datetime:
 
 @define
 class VirtualClock:
-    """A wall clock on the virtual loop that can be set, as an administrator or NTP would do. Call it for the time.
+    """An adjustable wall clock that follows the running `VirtualTimeLoop`. Call the instance to read the time.
 
-    Args:
-        start: The time that belongs to `START`; must have a time zone.
+    Use it to simulate clock skew or a step by NTP, for example by passing it to `FakeApiServer(now=...)`.
+
+    Attributes:
+        start: The clock's reading at the moment when the loop was created. It must have a time zone.
     """
 
     start: datetime = EPOCH
 
     def __call__(self) -> datetime:
-        """The wall-clock time now, from the running loop's clock."""
+        """Return `start` plus the virtual time that has passed on the running loop."""
         return self.start + timedelta(seconds=asyncio.get_running_loop().time() - START)
 
     def shift(self, seconds: float) -> None:
-        """Move the wall clock by so many seconds (negative: back); the loop's clock does not move."""
+        """Move this clock forward by a number of seconds, or back if it is negative. The loop's clock is unaffected."""
         self.start += timedelta(seconds=seconds)

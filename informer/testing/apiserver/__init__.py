@@ -1,3 +1,3 @@
-"""The insides of `FakeApiServer`: nothing here is public."""
+"""The implementation of `FakeApiServer`. Import public names from `informer.testing`, not from here."""
 
 from __future__ import annotations

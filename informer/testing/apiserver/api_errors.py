@@ -1,4 +1,4 @@
-"""The API server's refusals, in its own shapes: `v1.Status` bodies taken from Kubernetes 1.34."""
+"""The API server's error responses. The `v1.Status` bodies are copied from Kubernetes 1.34."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from informer.core.resource import Resource
 
 Json = Mapping[str, Any]
 Cause = tuple[str, str, str]
-"""One finding of validation: field path, sort of error such as `Forbidden`, text."""
+"""One validation error: the field path, the error type (such as `Forbidden`) and the message."""
 
 NO_SUCH_RESOURCE = "the server could not find the requested resource"
 _MODIFIED = "the object has been modified; please apply your changes to the latest version and try again"
@@ -22,13 +22,24 @@ _CONTINUE_EXPIRED = (
 
 
 class StatusError(Exception):
-    """A refusal with the `v1.Status` that says so. Raised by `FakeApiServer`'s Python methods, and by subresource handlers.
+    """An API error with its Kubernetes `Status` body.
+
+    The methods of `FakeCluster` and `FakeApiServer` raise it where a real server would reject the request. A
+    `SubresourceHandler` can raise it to send an error response.
+
+    Args:
+        code: The HTTP status code.
+        reason: The machine-readable reason, such as `NotFound`. It may be empty.
+        message: The human-readable message.
+        details: The `details` field of the Status.
+        metadata: The `metadata` field of the Status.
+        headers: Additional response headers, such as Retry-After.
 
     Attributes:
-        code: HTTP status.
-        reason: machine-readable reason, such as `NotFound`; may be empty.
-        body: the whole Status.
-        headers: additional response headers, such as `Retry-After`.
+        code: The HTTP status code.
+        reason: The machine-readable reason.
+        body: The whole Status, as a dict.
+        headers: The additional response headers.
     """
 
     def __init__(
@@ -51,7 +62,7 @@ class StatusError(Exception):
 def status_body(
     code: int, reason: str, message: str, *, details: Json | None = None, metadata: Json | None = None
 ) -> dict[str, Any]:
-    """A failure's `v1.Status` as a dict; empty reason and absent details are left out, as Go does."""
+    """Build the `v1.Status` of a failure. Like the real server, omit an empty reason and absent details."""
     body: dict[str, Any] = {"kind": "Status", "apiVersion": "v1", "metadata": dict(metadata or {}), "status": "Failure"}
     body["message"] = message
     if reason:
@@ -63,33 +74,33 @@ def status_body(
 
 
 def success(details: Json) -> dict[str, Any]:
-    """The Status that answers a completed DELETE."""
+    """Build the Status that is returned when a DELETE has removed the object."""
     return {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": dict(details)}
 
 
 def group_resource(resource: Resource) -> str:
-    """`widgets.example.test`, or `pods` in the core group: how messages name a resource."""
+    """Format a resource as most error messages do: `widgets.example.test`, or `pods` for the core group."""
     return f"{resource.plural}.{resource.group}" if resource.group else resource.plural
 
 
 def group_kind(resource: Resource, kind: str) -> str:
-    """`Widget.example.test`: how messages of validation and preconditions name a resource."""
+    """Format a kind as validation and precondition errors do: `Widget.example.test`."""
     return f"{kind}.{resource.group}" if resource.group else kind
 
 
 def details(resource: Resource, name: str = "", *, kind: str = "", **more: Any) -> dict[str, Any]:
-    """The details of a Status; `kind` stands for the plural, except in validation and preconditions."""
+    """Build the `details` of a Status. Their `kind` field holds the resource's plural unless `kind` is given."""
     parts = {"name": name, "group": resource.group, "kind": kind or resource.plural}
     return {**{key: value for key, value in parts.items() if value}, **more}
 
 
 def no_such_resource() -> StatusError:
-    """404: the path is not served; a removed CRD looks like this."""
+    """404: the URL path is not served, for example because its CRD was deleted."""
     return StatusError(404, "NotFound", NO_SUCH_RESOURCE, details={})
 
 
 def method_not_allowed() -> StatusError:
-    """405: the path exists, the verb does not."""
+    """405: the URL path exists but does not support this HTTP method."""
     message = "the server does not allow this method on the requested resource"
     return StatusError(405, "MethodNotAllowed", message, details={})
 
@@ -107,19 +118,19 @@ def already_exists(resource: Resource, name: str) -> StatusError:
 
 
 def conflict(resource: Resource, name: str, why: str = _MODIFIED, *, kind: str = "") -> StatusError:
-    """409: the writer has seen an older version, or another object of that name."""
+    """409: a `resourceVersion` or UID precondition failed."""
     named = group_kind(resource, kind) if kind else group_resource(resource)
     message = f'Operation cannot be fulfilled on {named} "{name}": {why}'
     return StatusError(409, "Conflict", message, details=details(resource, name, kind=kind))
 
 
 def bad_request(message: str) -> StatusError:
-    """400: the request itself makes no sense."""
+    """400: the request is malformed."""
     return StatusError(400, "BadRequest", message)
 
 
 def no_name(name: str) -> StatusError:
-    """400: the name stands in the URL alone."""
+    """400: the URL names an object, but the body has no `metadata.name`."""
     return bad_request(f"the name of the object ({name} based on URL) was undeterminable: name must be provided")
 
 
@@ -136,7 +147,7 @@ def invalid(resource: Resource, name: str, kind: str, faults: Sequence[Cause]) -
 
 
 def null_object(resource: Resource, name: str, kind: str, field: str) -> StatusError:
-    """422: an apply took away all that was in `spec`, which leaves null there, and the schema wants an object."""
+    """422: an apply removed the last field of `spec` or `status`. That leaves null, which the schema forbids."""
     text = f'"null": {field if field == "spec" else ""} in body must be of type object: "null"'
     error = invalid(resource, name, kind, [(field, "Invalid value", text)])
     error.body["details"]["causes"][0]["reason"] = "FieldValueTypeInvalid"
@@ -154,12 +165,12 @@ _OPTIONS = Resource("meta.k8s.io", "v1", "options")
 
 
 def invalid_options(faults: Sequence[Cause]) -> StatusError:
-    """422: query parameters that exclude each other."""
+    """422: the query parameters of a LIST or WATCH are an invalid combination."""
     return invalid(_OPTIONS, "", "ListOptions", faults)
 
 
 def invalid_option(verb: str, name: str, fault: str, text: str) -> StatusError:
-    """422: an option that a write needs, or cannot have."""
+    """422: an option of a write request, such as `fieldManager`, is missing or invalid."""
     return invalid(_OPTIONS, "", f"{verb.capitalize()}Options", [(name, fault, text)])
 
 
@@ -178,14 +189,14 @@ def namespace_terminating(resource: Resource, name: str, namespace: str) -> Stat
 
 
 def unauthorized() -> StatusError:
-    """401: the token is not (or no longer) good."""
+    """401: the bearer token is not accepted."""
     return StatusError(401, "Unauthorized", "Unauthorized")
 
 
 def forbidden(
     resource: Resource, name: str, verb: str, namespace: str, user: str, subresource: str = ""
 ) -> StatusError:
-    """403: RBAC says no."""
+    """403: RBAC denies the request."""
     named = f' "{name}"' if name else ""
     what = f"{resource.plural}/{subresource}" if subresource else resource.plural
     scope = f'in the namespace "{namespace}"' if namespace else "at the cluster scope"
@@ -197,22 +208,22 @@ def forbidden(
 
 
 def watch_expired(version: int, oldest: int) -> StatusError:
-    """410: the events after this version are forgotten."""
+    """410: the watch starts from a version that has been compacted."""
     return StatusError(410, "Expired", f"too old resource version: {version} ({oldest})")
 
 
 def list_expired() -> StatusError:
-    """410: the exact version asked for is forgotten."""
+    """410: the LIST requests an exact version that has been compacted."""
     return StatusError(410, "Expired", "The resourceVersion for the provided list is too old.")
 
 
 def continue_expired(token: str) -> StatusError:
-    """410: the snapshot behind a continue token is forgotten; carries a token for an inconsistent remainder."""
+    """410: the continue token's snapshot was compacted. The Status offers a token to continue from the latest state."""
     return StatusError(410, "Expired", _CONTINUE_EXPIRED, metadata={"continue": token})
 
 
 def version_too_large(version: int, current: int) -> StatusError:
-    """504: the version asked for is ahead of this server."""
+    """504: the requested resource version is newer than the server's latest version."""
     causes = [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}]
     return StatusError(
         504,

@@ -1,4 +1,4 @@
-"""The differences between Kubernetes' own kinds and custom resources, as a 1.34 server shows them."""
+"""How built-in kinds differ from each other and from custom resources, as observed on Kubernetes 1.34."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ _MICRO_TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d
 
 
 class DecodeError(ValueError):
-    """A field has a type or a form that the kind cannot have."""
+    """A field's value cannot be decoded into the Go type that the kind declares for it."""
 
 
 @frozen(kw_only=True)
 class BuiltIn:
-    """The API server's treatment of one kind.
+    """The API server's rules for one built-in kind.
 
     Attributes:
-        status: it has a status subresource.
-        scale: it has a scale subresource.
-        generation: it counts changes of the spec in `metadata.generation`.
-        needs_version: a PUT without `metadata.resourceVersion` is refused.
-        put_creates: a PUT creates an object that does not exist.
-        delete_returns_object: a DELETE is answered with the object, not with a Status.
-        collected: a DELETE's `propagationPolicy` counts.
-        names: the names that its objects may have.
-        finalizers_need_domain: a finalizer such as `cleanup` is refused.
-        selectable: the fields for `fieldSelector`, besides name and namespace.
-        decode: brings an object into the form in which it is stored; raises `DecodeError`.
-        validate: yields (field path, what is wrong) for an object that could be decoded.
+        status: Whether the kind has a `status` subresource.
+        scale: Whether the kind has a `scale` subresource.
+        generation: Whether a change of the spec increments `metadata.generation`.
+        needs_version: Whether a PUT without `metadata.resourceVersion` is rejected.
+        put_creates: Whether a PUT creates an object that does not exist.
+        delete_returns_object: Whether a DELETE returns the object instead of a Status.
+        collected: Whether the kind supports garbage collection, so that `propagationPolicy` has an effect.
+        names: The syntax of valid object names.
+        finalizers_need_domain: Whether a finalizer without a domain prefix, such as `cleanup`, is rejected.
+        selectable: The fields that `fieldSelector` supports in addition to name and namespace.
+        decode: Normalizes an object in place to its stored form, or raises `DecodeError`.
+        validate: Yields a (field path, message) pair for each problem of a decoded object.
     """
 
     status: bool = True
@@ -56,14 +56,14 @@ class BuiltIn:
 
 
 def built_in(resource: Resource) -> BuiltIn | None:
-    """The rules of a built-in kind, None for a custom resource. Kinds that are not in the table have the most common ones."""
+    """Return the rules of a built-in kind, or None for a custom resource. Kinds not in `_KINDS` get the defaults."""
     if "." in resource.group and not built_in_kind(resource):
         return None
     return _KINDS.get((resource.group, resource.plural), BuiltIn())
 
 
 def _decode_secret(secret: Object) -> None:
-    """`stringData` can only be written: it ends up in `data`."""
+    """Merge the write-only field `stringData` into `data`, and default the Secret's type."""
     data, texts = secret.pop("data", None) or {}, secret.pop("stringData", None) or {}
     maps = isinstance(data, dict) and isinstance(texts, dict)
     if texts and not (maps and all(isinstance(text, str | None) for text in texts.values())):
@@ -88,7 +88,7 @@ def _decode_lease(lease: Object) -> None:
 
 
 def _micro_time(path: str, text: object) -> str:
-    """A metav1.MicroTime as the server writes it: in UTC. It reads exactly six digits after the point, no more and no fewer."""
+    """Normalize a `metav1.MicroTime` to UTC. Like the real server, require exactly six fractional digits."""
     if not isinstance(text, str) or not _MICRO_TIME.fullmatch(text):
         raise DecodeError(f'{path}: parsing time "{text}" as "2006-01-02T15:04:05.000000Z07:00": cannot parse')
     return datetime.fromisoformat(text).astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
@@ -102,7 +102,7 @@ def _validate_lease(lease: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
         yield "spec.leaseTransitions", f"{transitions}: must be greater than or equal to 0"
 
 
-# The fields of an Event in their order, and those that are written even when they are empty.
+# An Event's fields in the order of the Go struct. `_EVENT_EMPTY` has the fields that are serialized even when empty.
 _EVENT: Final = (
     *("involvedObject", "reason", "message", "source", "firstTimestamp", "lastTimestamp", "count", "type", "eventTime"),
     *("series", "action", "related", "reportingComponent", "reportingInstance"),
@@ -130,7 +130,7 @@ def _decode_event(event: Object) -> None:
 
 
 def _validate_event(event: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
-    """An event stands beside its object; those of cluster-scoped objects in `default`."""
+    """Require an Event to be in its involved object's namespace, or in `default` if that object is cluster-scoped."""
     about = event["involvedObject"].get("namespace", "")
     if (about or "default") != event["metadata"].get("namespace"):
         yield "involvedObject.namespace", f'"{about}": does not match event.namespace'

@@ -1,4 +1,4 @@
-"""The few documents that clients such as kubectl read first: API groups, resources and the server's version."""
+"""The discovery documents that clients such as kubectl read first: API groups, resources and the server version."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "updat
 
 
 def document(path: str, served: Iterable[Served], git_version: str) -> Mapping[str, Any] | str | None:
-    """The document at this path, None when there is none; text for the health checks."""
+    """Return the discovery document for a URL path, a string for a health endpoint, or None for an unknown path."""
     known = list(served)
     match path.strip("/").split("/"):
         case ["healthz" | "livez" | "readyz"]:

@@ -1,4 +1,4 @@
-"""JSON as the API server reads and writes it: which member comes first, what is escaped, and how numbers look."""
+"""JSON encoding that matches the API server's in key order, escaping and number format."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
-# These occur inside strings only, so they can be replaced in the whole text. Go's encoder escapes them for the sake of HTML.
+# Go's encoder escapes these characters to make JSON safe inside HTML. They can only occur inside strings, so replacing
+# them in the whole encoded document is safe.
 _ESCAPED: Final = ((b"<", rb"\u003c"), (b">", rb"\u003e"), (b"&", rb"\u0026"))
 _LINE_ENDS: Final = (("\u2028".encode(), rb"\u2028"), ("\u2029".encode(), rb"\u2029"))
 
-# The order of members in Go's ObjectMeta.
+# The order of the fields in Go's ObjectMeta struct.
 METADATA_MEMBERS: Final = (
     "name",
     "generateName",
@@ -32,7 +33,7 @@ _MAPS: Final = frozenset({"labels", "annotations", "data", "binaryData", "string
 
 
 def encode(value: Any, *, sort: bool = False, pretty: bool = False) -> bytes:
-    """Compact JSON, or indented by two spaces; `sort` puts the members of every object in alphabetical order."""
+    """Encode a value as JSON. `sort` orders all keys alphabetically, and `pretty` indents the output."""
     style: dict[str, Any] = {"indent": 2} if pretty else {"separators": (",", ":")}
     try:
         data = json.dumps(value, ensure_ascii=False, sort_keys=sort, **style).encode()
@@ -44,25 +45,25 @@ def encode(value: Any, *, sort: bool = False, pretty: bool = False) -> bytes:
 
 
 def decode(data: bytes) -> Any:
-    """The value of a JSON text; raises ValueError. Numbers lose a fraction of zero, as on their way through the server."""
+    """Decode JSON, or raise ValueError. As on the real server, a number such as 1.0 becomes the integer 1."""
     return json.loads(data, parse_float=_number)
 
 
 def copy(value: Any) -> Any:
-    """A deep copy of a JSON value, as if it had been sent to the server."""
+    """Deep-copy a JSON value, normalizing its numbers as `decode` does."""
     return decode(json.dumps(value).encode())
 
 
 def encode_custom(api_version: str, kind: str, obj: Mapping[str, Any]) -> bytes:
-    """A custom resource: all members in alphabetical order."""
+    """Encode a custom resource. The real server sorts all its keys alphabetically."""
     return encode({**obj, "apiVersion": api_version, "kind": kind}, sort=True)
 
 
 def encode_built_in(obj: Mapping[str, Any]) -> bytes:
-    """An object of a built-in kind without `kind` and `apiVersion`, as it stands in a LIST.
+    """Encode a built-in object as a LIST item, that is, without `kind` and `apiVersion`.
 
-    The members have the order of the Go type as far as all kinds share it. Those of a spec or status, which are not known
-    here, stay in the order in which they came.
+    The metadata fields follow the order of the Go struct. The fake does not know each kind's own struct, so the
+    fields of `spec` and `status` keep the order in which the client sent them.
     """
     metadata = obj["metadata"]
     ordered = {name: metadata[name] for name in METADATA_MEMBERS if name in metadata}
@@ -71,7 +72,7 @@ def encode_built_in(obj: Mapping[str, Any]) -> bytes:
 
 
 def encode_metadata(obj: bytes) -> bytes:
-    """The metadata of an object alone, as a `PartialObjectMetadata`; bytes that are not a JSON object stay as they are."""
+    """Convert an encoded object to a `PartialObjectMetadata`. Bytes without metadata are returned unchanged."""
     try:
         metadata = json.loads(obj)["metadata"]
     except (ValueError, TypeError, KeyError):
@@ -84,7 +85,7 @@ _NOT_CONTENT: Final = ("kind", "apiVersion", "metadata")
 
 
 def without_empty_maps(members: Mapping[str, Any]) -> dict[str, Any]:
-    """The members that Go writes: a kind's own maps, like `data`, are left out when they are empty."""
+    """Drop map fields such as `labels` and `data` if they are empty, as Go's `omitempty` does."""
     return {name: value for name, value in members.items() if value or name not in _MAPS}
 
 

@@ -1,4 +1,4 @@
-"""One request and its answer on the wire, where faults can change, delay and cut what is written."""
+"""`Exchange`: one HTTP request and its response, which faults can change, delay or truncate."""
 
 from __future__ import annotations
 
@@ -21,31 +21,31 @@ from informer.testing.apiserver.api_errors import StatusError
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.requests import RecordedRequest
 
-# What the server does with a body depends on its size, as measured on Kubernetes 1.20 and 1.36.
+# The real server compresses or chunks a body above these sizes, as measured on Kubernetes 1.20 and 1.36.
 _GZIP_ABOVE: Final = 128 * 1024
 _CHUNKED_ABOVE: Final = 2048
 _PRETTY_AGENTS: Final = ("curl", "Wget", "Mozilla/5.0")
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 Filter: TypeAlias = Callable[[bytes, Send], Awaitable[None]]
-"""Gets each piece of a body and passes on what it likes."""
+"""Receives each piece of a response body together with a `send` function, and decides what to send."""
 
 
 class End(enum.Enum):
-    """The ways in which an answer can end."""
+    """How a response ends."""
 
     CLOSE = "close"
-    """Properly: the last chunk is sent."""
+    """The response ends cleanly, with the final HTTP chunk."""
     DROP = "drop"
     """The connection is closed (FIN) in the middle of the body."""
     RESET = "reset"
-    """The connection is reset (RST), as by a crash or a firewall."""
+    """The connection is reset (RST), as after a crash or by a firewall."""
     STALL = "stall"
     """Nothing more is ever sent, and the socket stays open."""
 
 
-class Ended(Exception):  # noqa: N818  # it carries no error, it leaves the answer's code
-    """Raised while writing when a fault has ended the answer."""
+class Ended(Exception):  # noqa: N818  # used for control flow, not for an error
+    """Raised by a fault to abandon the request handler and end the response in the given way."""
 
     def __init__(self, end: End) -> None:
         super().__init__(end)
@@ -54,12 +54,15 @@ class Ended(Exception):  # noqa: N818  # it carries no error, it leaves the answ
 
 @define(eq=False)
 class Exchange:
-    """One request being answered. Faults and subresource handlers get it.
+    """One HTTP request and the response that is being written for it. A `Fault` receives it.
+
+    Send a complete response with `answer`, `answer_json` or `refuse`. To stream a response, call `start`, then
+    `write` for each piece, and then `finish`.
 
     Attributes:
-        request: what was asked for.
-        now: the server's wall clock.
-        filters: what each piece of the body goes through, outermost last.
+        request: The request.
+        now: Returns the server's wall-clock time.
+        filters: Functions that can change each piece of the body. The filter added last sees each piece first.
     """
 
     request: RecordedRequest
@@ -71,12 +74,12 @@ class Exchange:
 
     @property
     def started(self) -> bool:
-        """True once headers were sent."""
+        """Whether the response headers have been sent."""
         return self._response is not None
 
     @property
     def bearer_token(self) -> str:
-        """The token the client showed; kept out of the request log."""
+        """The request's bearer token, or an empty string. `RecordedRequest.headers` omits it."""
         kind, _, token = self._http.headers.get("Authorization", "").partition(" ")
         return token if kind == "Bearer" else ""
 
@@ -88,7 +91,15 @@ class Exchange:
         headers: Mapping[str, str] | None = None,
         length: int | None = None,
     ) -> None:
-        """Send the headers. Without a length, and always when a filter may change it, the body is chunked."""
+        """Send the status line and the response headers.
+
+        Args:
+            status: The HTTP status code.
+            content_type: The value of the Content-Type header.
+            headers: Additional response headers.
+            length: The Content-Length. If it is None, or if a filter might change the body, chunked encoding is
+                used.
+        """
         self.request.status = status
         response = _Response(status=status)
         response.headers["Audit-Id"] = str(uuid.uuid4())
@@ -104,7 +115,13 @@ class Exchange:
         await response.prepare(self._http)
 
     async def write(self, data: bytes, *, hold: bool = False) -> None:
-        """Send a piece of the body, through the filters. One that is held waits for the next, or for `flush`."""
+        """Send a piece of the response body through the filters. Call `start` first.
+
+        Args:
+            data: The bytes to send.
+            hold: Whether the bytes may be buffered, to share an HTTP chunk with later bytes. The buffer is sent when
+                it exceeds 2 KiB, by a write without `hold`, or by `flush`.
+        """
         if hold and not self.filters:
             self._held += data
             if len(self._held) <= _CHUNKED_ABOVE:
@@ -117,7 +134,7 @@ class Exchange:
         await send(data)
 
     async def flush(self) -> None:
-        """Send what is held, as one chunk."""
+        """Send the bytes that `write` has buffered, as one HTTP chunk."""
         held, self._held = bytes(self._held), bytearray()
         await self._send(held)
 
@@ -129,7 +146,14 @@ class Exchange:
         content_type: str = "application/json",
         headers: Mapping[str, str] | None = None,
     ) -> None:
-        """Send a whole answer: bytes and text as they are, anything else as JSON."""
+        """Send a complete response.
+
+        Args:
+            status: The HTTP status code.
+            body: Bytes and strings are sent unchanged. Any other value is sent as JSON, as by `answer_json`.
+            content_type: The Content-Type of a body that is bytes or a string.
+            headers: Additional response headers.
+        """
         if isinstance(body, str):
             body = body.encode()
         if not isinstance(body, bytes):
@@ -140,7 +164,16 @@ class Exchange:
         await self.finish(End.CLOSE)
 
     async def answer_json(self, status: int, body: bytes, *, headers: Mapping[str, str] | None = None) -> None:
-        """Send JSON as the API server does: indented for people, compressed when it is long, with a newline at its end."""
+        """Send a complete JSON response, formatted as the API server would format it.
+
+        The body is indented for `?pretty=true`, curl, Wget and browsers, and otherwise ends with a newline. A body
+        above 128 KiB is compressed if the client accepts gzip.
+
+        Args:
+            status: The HTTP status code.
+            body: The encoded JSON.
+            headers: Additional response headers.
+        """
         headers = dict(headers or {})
         body = _indent(body) if self._is_for_people else body + b"\n"
         if len(body) > _GZIP_ABOVE and self._accepts_gzip and not self.filters:
@@ -161,11 +194,15 @@ class Exchange:
         return "gzip" in map(str.strip, self.request.headers.get("accept-encoding", "").split(","))
 
     async def refuse(self, error: StatusError) -> None:
-        """Send a refusal's Status."""
+        """Send an error response with the status code, the Status body and the headers of a `StatusError`."""
         await self.answer(error.code, error.body, headers=error.headers)
 
     async def finish(self, end: End) -> None:
-        """End the answer. Returns only from `CLOSE`: the other ways last until the connection is gone."""
+        """End the response in the given way.
+
+        This returns only for `End.CLOSE`. Otherwise it waits until the closing of the connection cancels the
+        handler.
+        """
         await self.flush()
         if end is End.CLOSE:
             if self._response is not None:
@@ -187,21 +224,21 @@ class Exchange:
 
     @property
     def response(self) -> web.StreamResponse:
-        """The response object for the HTTP server."""
+        """The aiohttp response object. If no response was started, it is a 500 error."""
         return web.Response(status=500, text="the handler sent nothing") if self._response is None else self._response
 
 
 class _Response(web.StreamResponse):
     async def _prepare_headers(self) -> None:
         await super()._prepare_headers()
-        self.headers.popall("Server", None)  # the API server does not say what it is
+        self.headers.popall("Server", None)  # the real API server sends no Server header
 
 
 def _indent(body: bytes) -> bytes:
     try:
         return encode(json.loads(body), pretty=True)
     except ValueError:
-        return body  # stored raw, and no JSON
+        return body  # `put_raw` stored bytes that are not JSON
 
 
 def _through(one: Filter, send: Send) -> Send:
@@ -212,6 +249,6 @@ def _through(one: Filter, send: Send) -> Send:
 
 
 async def _for_ever() -> NoReturn:
-    # A closed connection, or the server's stop, cancels the handler.
+    # The handler's task is cancelled when the connection closes or the server stops.
     await asyncio.get_running_loop().create_future()
     raise AssertionError("unreachable")

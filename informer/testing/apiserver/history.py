@@ -1,4 +1,4 @@
-"""The store, in place of etcd: one counter for everything, the current objects, and the changes since the last compaction."""
+"""The fake's replacement for etcd: a global version counter, the current objects, and a log of recent changes."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ Key: TypeAlias = tuple[str, str]
 
 @define(eq=False)
 class Stored:
-    """One version of one object.
+    """One version of one object, as JSON bytes.
 
     Attributes:
-        key: where it is stored, whatever the bytes say.
-        version: the counter's value at this write.
-        item: the bytes inside a LIST.
-        whole: the bytes in a GET and in a watch event, which carry `kind` and `apiVersion` (kubernetes#3030).
+        key: The namespace and name under which it is stored. Bytes from `put_raw` may contain another name.
+        version: The resource version of the write that produced it.
+        item: The bytes to use inside a LIST response, where built-in kinds omit `kind` and `apiVersion`
+            (kubernetes#3030).
+        whole: The bytes to use in a GET response or a watch event, which include `kind` and `apiVersion`.
     """
 
     key: Key
@@ -33,7 +34,7 @@ class Stored:
 
     @property
     def tree(self) -> Mapping[str, Any]:
-        """The decoded object, for reading only; empty when the bytes are not a JSON object."""
+        """The decoded object, or {} if the bytes are not a JSON object. It is cached, so do not modify it."""
         if self._tree is None:
             try:
                 tree = json.loads(self.whole)
@@ -43,7 +44,7 @@ class Stored:
         return self._tree
 
     def copy(self) -> dict[str, Any]:
-        """The decoded object, for changing."""
+        """Decode the object into a new dict that the caller may modify."""
         tree = json.loads(self.whole)
         if not isinstance(tree, dict):
             raise TypeError(f"{self.key} is stored as {type(tree).__name__}, not as an object")
@@ -64,7 +65,14 @@ class Stored:
 
 @frozen
 class LogEntry:
-    """One step of one object. `last` is a deleted object's final state, with the version of its deletion."""
+    """The creation, update or deletion of one object.
+
+    Attributes:
+        old: The previous version, or None for a creation.
+        new: The new version, or None for a deletion.
+        last: For a deletion, the object's final state with the resource version of the deletion.
+        silent: Whether watches skip this entry, to simulate a lost event.
+    """
 
     version: int
     key: Key
@@ -76,10 +84,11 @@ class LogEntry:
 
 @define(eq=False)
 class Table:
-    """The objects of one resource, their log, and who wants to hear of changes.
+    """The objects of one resource, the log of their changes, and the callbacks that wake its watches.
 
     Attributes:
-        forgotten: the newest change that is not in the log any more, or was made before there was this table.
+        forgotten: The newest version that the log no longer covers, because it was compacted or predates this table.
+            A watch at an older version has expired.
     """
 
     objects: dict[Key, Stored] = Factory(dict)
@@ -88,16 +97,16 @@ class Table:
     listeners: set[Callable[[], object]] = Factory(set)
 
     def since(self, version: int) -> Sequence[LogEntry]:
-        """The changes after this version, oldest first."""
+        """Return the log entries after a version, oldest first."""
         return self.log[bisect.bisect_right(self.log, version, key=lambda change: change.version) :]
 
     def after(self, version: int) -> LogEntry | None:
-        """The first change after this version."""
+        """Return the first log entry after a version, or None."""
         at = bisect.bisect_right(self.log, version, key=lambda change: change.version)
         return self.log[at] if at < len(self.log) else None
 
     def at(self, version: int) -> dict[Key, Stored]:
-        """The objects as they were at this version: the log undone from its end."""
+        """Reconstruct the objects as they were at a version, by undoing all later log entries."""
         objects = dict(self.objects)
         for change in reversed(self.since(version)):
             if change.old is None:
@@ -109,11 +118,11 @@ class Table:
 
 @define(eq=False)
 class History:
-    """All tables and the one counter over them.
+    """The tables of all resources, and the resource version counter that they share.
 
     Attributes:
-        version: the counter; the resource version of the newest write.
-        compacted: changes up to this version are forgotten.
+        version: The resource version of the latest write.
+        compacted: The version up to which the logs have been discarded.
     """
 
     version: int = 1
@@ -122,13 +131,13 @@ class History:
     _silent: int = field(default=0, init=False)
 
     def table(self) -> Table:
-        """A new, empty table. It knows of nothing before it: a resource that was served earlier left its log behind."""
+        """Create an empty table. Watches from earlier versions expire, as they do after a CRD is reinstalled."""
         table = Table(forgotten=self.version if self.version > 1 else 0)
         self.tables.append(table)
         return table
 
     def put(self, table: Table, key: Key, make: Callable[[int], Stored]) -> Stored:
-        """Store what `make` returns for the next version."""
+        """Increment the version counter, and store the object that `make` builds for the new version."""
         self.version += 1
         stored = make(self.version)
         self._log(table, LogEntry(self.version, key, table.objects.get(key), stored, silent=self._silent > 0))
@@ -136,7 +145,7 @@ class History:
         return stored
 
     def remove(self, table: Table, key: Key, make: Callable[[int], Stored]) -> Stored:
-        """Delete an object; `make` returns its final state, bearing the deletion's version."""
+        """Delete an object. `make` receives the version of the deletion and builds the object's final state."""
         self.version += 1
         last = make(self.version)
         old = table.objects.pop(key)
@@ -145,7 +154,7 @@ class History:
 
     @contextmanager
     def silence(self) -> Iterator[None]:
-        """Inside the block, changes are stored and no watch hears of them, now or later."""
+        """Mark the changes made inside the block as silent, so that no current or future watch sends them."""
         self._silent += 1
         try:
             yield
@@ -153,7 +162,7 @@ class History:
             self._silent -= 1
 
     def compact(self, version: int) -> None:
-        """Forget all changes up to this version."""
+        """Discard all log entries up to and including a version."""
         if not 0 <= version <= self.version:
             raise ValueError(f"cannot compact to {version}: the newest version is {self.version}")
         self.compacted = max(self.compacted, version)
@@ -165,7 +174,7 @@ class History:
             _notify(table)
 
     def restore(self, version: int) -> None:
-        """Go back to an earlier version, counter and all, as a restored etcd backup does; what came later never was."""
+        """Roll the objects, the logs and the counter back to an earlier version, as restoring an etcd backup does."""
         if not self.compacted <= version <= self.version:
             raise ValueError(f"cannot restore {version}: known are {self.compacted} to {self.version}")
         for table in self.tables:

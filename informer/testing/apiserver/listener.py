@@ -1,4 +1,4 @@
-"""The listening socket and its connections: started, stopped and started again on the same port."""
+"""The fake server's listening socket and connections. The server can be restarted on the same port."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ _log = logging.getLogger("informer.testing")
 
 
 class _Web(web.Server):
-    """aiohttp's server, which also reports connections that come and go, and ends the answer to a client that has gone.
+    """An aiohttp server that tracks its connections, and cancels a request handler when its client disconnects.
 
-    Watches and stalled answers would stay for ever. aiohttp has an option for it, `handler_cancellation`, but only since 3.9.
+    Without the cancellation, handlers of watches and stalled responses would run forever. aiohttp's own option for
+    this, `handler_cancellation`, requires aiohttp 3.9.
     """
 
     def __init__(self, answer: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]) -> None:
@@ -33,7 +34,7 @@ class _Web(web.Server):
         self._cut = False
 
     def cut_connections(self) -> None:
-        """Cut every connection, also one that was accepted a moment ago and is not made yet."""
+        """Abort every connection, including any that has been accepted but has not reached `connection_made` yet."""
         self._cut = True
         for transport in list(self.open.values()):
             transport.abort()
@@ -65,13 +66,13 @@ class _Web(web.Server):
 
 @define(eq=False)
 class Site:
-    """Turns HTTP requests into exchanges, and ends whatever is open when it stops.
+    """Accepts HTTP requests, records them, and passes each to `answer` as an `Exchange`.
 
     Attributes:
-        answer: answers one exchange, or raises `StatusError`.
-        now: the wall clock for the Date header.
-        requests: every request so far, oldest first.
-        port: 0 before the first start; then kept.
+        answer: Sends the response for one exchange, or raises `StatusError`.
+        now: Returns the time for the Date header.
+        requests: Every request received so far, oldest first.
+        port: The port to listen on. If it is 0, the first start replaces it with a free port.
     """
 
     answer: Callable[[Exchange], Awaitable[None]]
@@ -84,13 +85,14 @@ class Site:
     _changed: asyncio.Event = Factory(asyncio.Event)
 
     async def start(self) -> None:
-        """Listen."""
+        """Start listening."""
         if self._listener is not None:
             raise RuntimeError("the server is already running")
         self._web = _Web(self._handle)
         self._web.notify = self.notify
         loop = asyncio.get_running_loop()
-        # The kernel retries a connection beyond the backlog after a real second, which may be hours on a virtual clock.
+        # The backlog is large because the kernel retries an overflowing connection only after one real second, during
+        # which a virtual clock can advance by hours.
         self._listener = await loop.create_server(self._web, self.host, self.port, backlog=4096)
         self.port = self._listener.sockets[0].getsockname()[1]
 
@@ -103,7 +105,8 @@ class Site:
         for socket in listener.sockets:
             loop.remove_reader(socket.fileno())
         server.cut_connections()
-        # A connection that was accepted just now needs its listener for two more turns, or its socket is never closed.
+        # A connection that was just accepted needs the listener for two more loop iterations. If the listener were
+        # closed earlier, that connection's socket would leak.
         for _ in range(2):
             await asyncio.sleep(0)
         listener.close()
@@ -115,15 +118,15 @@ class Site:
 
     @property
     def open_connections(self) -> int:
-        """Connections that clients hold, idle ones included."""
+        """The number of open client connections, including idle connections."""
         return len(self._web.open) if self._web else 0
 
     def notify(self) -> None:
-        """Let `wait_until` look again."""
+        """Make `wait_until` evaluate its condition again."""
         self._changed.set()
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float) -> None:  # noqa: ASYNC109  # part of the message
-        """Wait until the condition holds; it is asked whenever a connection, request or watch comes or goes."""
+        """Wait until the condition is true. It is evaluated again after each call of `notify`."""
         try:
             async with asyncio.timeout(timeout):
                 while not condition():
@@ -164,4 +167,4 @@ class Site:
         except Ended as ended:
             await exchange.finish(ended.end)
         except ConnectionError:
-            pass  # the client left in the middle of a write
+            pass  # the client disconnected during the response

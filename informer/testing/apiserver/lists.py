@@ -1,4 +1,4 @@
-"""LIST: resource versions, pages cut from one snapshot, selectors, and what each combination is refused with."""
+"""LIST requests: resource version semantics, pagination from a snapshot, selectors, and validation of the options."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MATCHES: Final = ("Exact", "NotOlderThan")
 
 
 def selection(served: Served, request: RecordedRequest) -> Selection:
-    """Return a test for the namespace and the selectors of a request; raises the server's 400."""
+    """Return a predicate for the request's namespace and selectors. An invalid selector raises a 400 error."""
     namespace = request.namespace
     label_text, field_text = request.query.get("labelSelector", ""), request.query.get("fieldSelector", "")
     try:
@@ -45,7 +45,7 @@ def selection(served: Served, request: RecordedRequest) -> Selection:
 
 
 def _fields_of_unreadable(stored: Stored) -> dict[str, dict[str, str]]:
-    """A real server knows the name and the node of an object, even if a client cannot read the bytes that it gets."""
+    """Extract the name and node of an object that is not valid JSON, so that field selectors still match it."""
     node = re.search(rb'"nodeName":\s*"([-.a-z0-9]*)"', stored.whole)
     namespace, name = stored.key
     return {"metadata": {"namespace": namespace, "name": name}, "spec": {"nodeName": node[1].decode() if node else ""}}
@@ -53,7 +53,7 @@ def _fields_of_unreadable(stored: Stored) -> dict[str, dict[str, str]]:
 
 def _check_fields(served: Served, selector: str) -> None:
     if served.built_in is None:
-        return  # a custom resource can be selected by what its CRD declares, which is not known here
+        return  # a CRD declares its own selectable fields, and the fake has no CRDs
     more = served.built_in.selectable
     for term in re.findall(r"(?:\\.|[^,\\])+", selector):
         path = re.split("[!=]", term, maxsplit=1)[0]
@@ -67,7 +67,7 @@ def _check_fields(served: Served, selector: str) -> None:
 
 
 def read_version(text: str, prefix: str = "", code: int = 400, reason: str = "BadRequest") -> int:
-    """A resource version from a URL; the empty one reads as 0."""
+    """Parse a `resourceVersion` query parameter. An empty string is parsed as 0."""
     if text and not _VERSION.fullmatch(text):
         problem = (
             f'{prefix}resourceVersion: Invalid value: "{text}": strconv.ParseUint: parsing "{text}": invalid syntax'
@@ -77,7 +77,7 @@ def read_version(text: str, prefix: str = "", code: int = 400, reason: str = "Ba
 
 
 def list_page(history: History, served: Served, request: RecordedRequest) -> bytes:
-    """The body that answers a LIST."""
+    """Build the response body for a LIST request."""
     selected, limit = selection(served, request), _limit(request.query)
     _check(request.query)
     page = snapshot(history, served, request.query, limit)
@@ -95,13 +95,13 @@ def list_page(history: History, served: Served, request: RecordedRequest) -> byt
 
 @frozen
 class Snapshot:
-    """The objects at one version, from which pages are cut.
+    """The objects of a resource at one resource version, from which a LIST takes its pages.
 
     Attributes:
-        version: of the whole list.
-        objects: all of them, unselected.
-        after: where the page before ended.
-        whole: answer everything, whatever the limit.
+        version: The resource version of the list.
+        objects: All objects, before any selector is applied.
+        after: The key of the last object on the previous page.
+        whole: Whether to ignore `limit` and return all objects, as the watch cache does.
     """
 
     version: int
@@ -110,7 +110,7 @@ class Snapshot:
     whole: bool = False
 
     def cut(self, selected: Selection, limit: int) -> tuple[Sequence[Stored], str, int]:
-        """One page: its objects, the continue token (empty at the end), and how many are left."""
+        """Return the next page's objects, its continue token (empty on the last page), and how many objects remain."""
         keys = sorted(key for key, stored in self.objects.items() if key > self.after and selected(stored))
         taken = keys[:limit] if limit and not self.whole else keys
         left = len(keys) - len(taken)
@@ -118,13 +118,13 @@ class Snapshot:
 
 
 def snapshot(history: History, served: Served, query: Mapping[str, str], limit: int) -> Snapshot:
-    """The state a LIST is answered from, by its version or continue token; raises the server's 400, 410 and 504."""
+    """Choose the snapshot for a LIST from its resource version or continue token, or raise a 400, 410 or 504 error."""
     now = Snapshot(history.version, served.table.objects)
     if token := query.get("continue"):
         if query.get("resourceVersion"):
             raise api_errors.bad_request("specifying resource version is not allowed when using continue")
         version, after = _read_token(token)
-        if version == -1:  # the inconsistent remainder that a 410 offered
+        if version == -1:  # the token from a 410 response, which continues from the latest state
             return Snapshot(now.version, now.objects, after)
         if version < history.compacted:
             raise api_errors.continue_expired(_token(-1, after))
@@ -132,12 +132,12 @@ def snapshot(history: History, served: Served, query: Mapping[str, str], limit: 
     text, match = query.get("resourceVersion", ""), query.get("resourceVersionMatch", "")
     version = read_version(text, "invalid resource version: ")
     if text in ("", "0"):
-        # "0" is answered from the watch cache, which knows no pages.
+        # The real server serves resourceVersion=0 from its watch cache, which ignores `limit`.
         return Snapshot(now.version, now.objects, whole=text == "0")
     if version > history.version:
         raise api_errors.version_too_large(version, history.version)
     if match == "Exact" or (not match and limit):
-        # A limit with a version means exactly that version, past the watch cache.
+        # Without `resourceVersionMatch`, a `limit` makes the version exact, and the real server reads it from etcd.
         if version < history.compacted:
             raise api_errors.list_expired()
         return Snapshot(version, served.table.at(version))

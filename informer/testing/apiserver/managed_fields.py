@@ -1,7 +1,11 @@
-"""The owners of an object's fields, `metadata.managedFields`, by which server-side apply goes.
+"""Field ownership (`metadata.managedFields`) and server-side apply.
 
-A field is named by its path, in the elements of Kubernetes' FieldsV1: `("f:spec", "f:replicas")`, or `k:{"name":"web"}` for an
-item of a list that is merged by key. Lists of custom resources are atomic, as on a server whose CRD says nothing about them.
+A field is identified by a path of FieldsV1 elements, such as `("f:spec", "f:replicas")`. An item of a list that is
+merged by key has an element such as `k:{"name":"web"}`. Lists in custom resources are atomic, as they are on a real
+server if the CRD sets no `x-kubernetes-list-type`.
+
+Throughout this module, "typed" means that the real server decodes the value into a Go struct. That is true of
+built-in kinds, and of the metadata of every object.
 """
 
 from __future__ import annotations
@@ -41,7 +45,8 @@ _MAPS: Final = frozenset(
         *("limits", "requests", "capacity", "allocatable", "hard", "used"),
     }
 )
-# The lists of metadata and of built-in kinds whose items have a key. A set has none: each item stands for itself.
+# The merge keys of the lists in metadata and in built-in kinds. An empty tuple marks a set, whose items are identified
+# by their values.
 _LIST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "conditions": ("type",),
     "containers": ("name",),
@@ -53,7 +58,7 @@ _LIST_KEYS: Final[Mapping[str, tuple[str, ...]]] = {
     "initContainers": ("name",),
     "ownerReferences": ("uid",),
     "podIPs": ("ip",),
-    "ports": ("containerPort", "port", "protocol"),  # a container has the first, a Service the second
+    "ports": ("containerPort", "port", "protocol"),  # `containerPort` in a container, `port` in a Service
     "secrets": ("name",),
     "topologySpreadConstraints": ("topologyKey", "whenUnsatisfiable"),
     "volumeDevices": ("devicePath",),
@@ -65,7 +70,7 @@ _ATOMIC: Final = frozenset({"selector", "nodeSelector", "ownerReferences", "invo
 
 
 class _Container:
-    """The value of a map in its own place: that it is there at all."""
+    """The placeholder value of a map or list. A manager can own its existence separately from its contents."""
 
 
 _CONTAINER: Final = _Container()
@@ -73,7 +78,7 @@ _CONTAINER: Final = _Container()
 
 @frozen
 class Manager:
-    """The writer in one entry of `managedFields`, who owns its fields."""
+    """The identity of one entry in `managedFields`: a field manager together with its operation and subresource."""
 
     name: str
     operation: str
@@ -82,7 +87,7 @@ class Manager:
 
 
 class Conflict(Exception):  # noqa: N818  # as the API calls it
-    """Another manager owns a field that an apply would change; (manager, path) for each."""
+    """An apply would change fields that other managers own. `found` has a (manager, path) pair for each field."""
 
     def __init__(self, found: Sequence[tuple[Manager, Path]]) -> None:
         super().__init__(_conflict_message(found))
@@ -102,7 +107,7 @@ class Ownership:
 
     @classmethod
     def read(cls, entries: Sequence[Object], *, built_in: bool) -> Ownership:
-        """From `metadata.managedFields`."""
+        """Parse the entries of `metadata.managedFields`."""
         found = cls(built_in)
         for entry in entries:
             manager = Manager(
@@ -113,7 +118,7 @@ class Ownership:
         return found
 
     def entries(self) -> list[Object]:
-        """For `metadata.managedFields`."""
+        """Return the entries for `metadata.managedFields`, in the real server's order."""
         found = [
             {
                 "manager": manager.name,
@@ -130,17 +135,19 @@ class Ownership:
         return sorted(found, key=lambda one: [str(one.get(name, "")) for name in _ORDER])
 
     def update(self, before: Object, after: Object, manager: Manager, now: str) -> None:
-        """An ordinary write: the manager owns what it changed, alone."""
+        """Record a write that is not an apply: the manager becomes the sole owner of every field that it changed."""
         changed = self._take(before, after)
         if own := _in_scope(changed, manager):
             self._sets[manager] = self._sets.get(manager, set()) | own
             self._times[manager] = now
 
     def apply(self, live: Object, config: Object, manager: Manager, now: str, *, force: bool) -> Object:
-        """The live object with the configuration applied: what only this manager owned, and does not apply any more, goes away.
+        """Merge an applied configuration into the live object, and return the result.
+
+        A field that the manager applied before and now omits is removed, unless another manager also owns it.
 
         Raises:
-            Conflict: without `force`, when another manager owns a field that would get another value.
+            Conflict: The apply would change a field that another manager owns, and `force` is False.
         """
         own = _in_scope({path for path, _ in _fields(config, built_in=self.built_in, maps=False)}, manager)
         earlier = self._sets.get(manager, set())
@@ -155,21 +162,23 @@ class Ownership:
                     if not any((name,) in paths for paths in self._sets.values()):
                         del merged[name[2:]]
         self._take(live, merged, applying=manager, force=force)
-        # A manager that only joins the owners of what is there already gets no time.
+        # If the apply changes no value and only adds shared ownership, the real server does not set the entry's time.
         if merged != live:
             self._times[manager] = now
         return merged
 
     def _take(self, before: Object, after: Object, *, applying: Manager | None = None, force: bool = True) -> set[Path]:
-        """Take the changed fields from their owners, except from the one that applies them; returns them."""
+        """Remove the changed fields from the ownership of every manager except `applying`, and return those fields."""
         old, new = (dict(_fields(one, built_in=self.built_in, maps=True)) for one in (before, after))
-        # A null that was not there before is how Go writes a time that is not set.
+        # In a built-in kind, a new null is not a change, because Go serializes an unset timestamp as null.
         changed = {
             path
             for path, value in new.items()
             if not _same(old.get(path), value) or (path not in old and not self.built_in)
         }
-        if applying:  # an empty value is not stored, but it replaces an atomic one, and counts as adding a map
+        # An applied empty value is not stored. It still counts as a change if it replaces an atomic value or adds a
+        # map.
+        if applying:
             for path in self._sets[applying] - new.keys():
                 if (old[path] is not _CONTAINER) if path in old else (path[-1][2:] in _MAPS):
                     changed.add(path)
@@ -184,7 +193,7 @@ class Ownership:
 
 
 def _place(path: Path) -> list[tuple[bool, str]]:
-    """Where a path stands among others: at each level the fields come first, then what is below them."""
+    """Return a sort key that puts the leaf fields of each level before the fields nested below that level."""
     return [(at < len(path) - 1, element) for at, element in enumerate(path)]
 
 
@@ -192,12 +201,12 @@ _ORDER: Final = ("operation", "time", "manager", "apiVersion", "subresource")
 
 
 def _in_scope(paths: set[Path], manager: Manager) -> set[Path]:
-    """A write to the status owns nothing else, and any other write nothing of it."""
+    """Keep only the paths that a manager can own: status fields for the `status` subresource, otherwise the rest."""
     return {path for path in paths if (path[0] == "f:status") == (manager.subresource == "status")}
 
 
 def _fields(obj: Object, *, built_in: bool, maps: bool) -> Iterator[tuple[Path, Any]]:
-    """Every field with its value. `maps`: also the maps and lists of typed objects, not only what is in them."""
+    """Yield the path and value of each ownable field. With `maps`, also yield the maps and lists that hold fields."""
     for name, value in obj.items():
         if name == "metadata":
             for inner, part in value.items():
@@ -210,9 +219,9 @@ def _fields(obj: Object, *, built_in: bool, maps: bool) -> Iterator[tuple[Path, 
 def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[Path, Any]]:
     name = path[-1][2:]
     if typed and maps and (value in ({}, []) or (value == "" and len(path) == 1)):
-        return  # typed objects are stored without it
+        return  # Go omits empty values when it stores a typed object
     if isinstance(value, dict) and not (typed and name in _ATOMIC):
-        # Of a custom resource, `spec` and its like have a schema, and what is below them has none.
+        # The fake assumes a CRD that declares top-level fields such as `spec`, and preserves unknown fields below them.
         if not value or (not typed and (maps or len(path) > 1)) or (maps and name in _MAPS):
             yield path, _CONTAINER
         for inner, part in value.items():
@@ -233,7 +242,7 @@ def _walk(value: Any, path: Path, *, typed: bool, maps: bool) -> Iterator[tuple[
 
 
 def _has_keys(path: Path) -> bool:
-    return path[-1][2:] in _LIST_KEYS and path != ("f:ports",)  # those of an EndpointSlice are atomic
+    return path[-1][2:] in _LIST_KEYS and path != ("f:ports",)  # an EndpointSlice's top-level ports are atomic
 
 
 def _element(name: str, item: Any) -> str:
@@ -263,9 +272,10 @@ def _merge(live: Any, config: Any, path: Path, *, typed: bool) -> Any:
 
 
 def _remove(value: Any, path: Path, *, typed: bool, top: bool = True) -> None:
-    """Remove a field, unless there is something in it that stays.
+    """Remove the field at a path, unless it still contains other fields.
 
-    What is empty then goes away from typed objects, and is null in a custom resource, as on a real server.
+    As on a real server, a parent that becomes empty is dropped from a typed object, and becomes null in a custom
+    resource.
     """
     element, rest = path[0], path[1:]
     if isinstance(value, list):
@@ -284,7 +294,7 @@ def _remove(value: Any, path: Path, *, typed: bool, top: bool = True) -> None:
             del value[name]
         return
     if isinstance(value[name], list) and rest[0].startswith("f:"):
-        return  # the map that had this field is a list now
+        return  # the parent was a map and has been replaced by a list
     _remove(value[name], rest, typed=typed, top=False)
     if value[name] in ({}, []) and not top:
         if typed:
@@ -301,7 +311,7 @@ def _matches(item: Any, element: str) -> bool:
 
 
 def _same(one: Any, other: Any) -> bool:
-    # JSON's true is not its 1, though Python's is.
+    # In Python, True == 1, but in JSON they are different values.
     return one is other or (type(one) is type(other) and encode(one, sort=True) == encode(other, sort=True))
 
 

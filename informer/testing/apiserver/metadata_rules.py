@@ -1,4 +1,4 @@
-"""The API server's rules for `metadata`."""
+"""The API server's validation and normalization of `metadata`."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _STANDARD_FINALIZERS: Final = ("kubernetes", "orphan", "foregroundDeletion")
 
 @frozen
 class Syntax:
-    """The length and the characters that one sort of name may have."""
+    """The maximum length and the pattern of one type of name, such as a DNS label."""
 
     max_bytes: int
     pattern: str
     description: str
 
     def errors(self, text: str) -> Iterator[str]:
-        """Yield each rule that the text breaks."""
+        """Yield an error message for each rule that the string violates."""
         if _size(text) > self.max_bytes:
             yield f"must be no more than {self.max_bytes} characters"
         if not re.fullmatch(self.pattern, text):
@@ -78,7 +78,7 @@ class _Metadata(msgspec.Struct, rename="camel"):
 
 
 def type_error(meta: object) -> str:
-    """Describe the first member that has the wrong type, such as a label that is a number; empty when there is none."""
+    """Describe the first metadata field of the wrong type, such as a numeric label, or return an empty string."""
     try:
         msgspec.convert(meta, _Metadata | None)
     except msgspec.ValidationError as error:
@@ -87,7 +87,7 @@ def type_error(meta: object) -> str:
 
 
 def apply_error(meta: Mapping[str, Any]) -> str:
-    """As `type_error`, for server-side apply: it also refuses unknown members, and an entry that a list has twice."""
+    """Like `type_error`, but for server-side apply, which also rejects unknown fields and duplicate list entries."""
     if error := type_error(meta):
         return error
     if unknown := meta.keys() - METADATA_MEMBERS:
@@ -100,7 +100,7 @@ def apply_error(meta: Mapping[str, Any]) -> str:
 
 
 def decoded(meta: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what the server keeps: unknown members, such as `owner_references`, are dropped, and a null label is empty."""
+    """Normalize metadata as the server does: drop unknown fields, and turn null labels and annotations into ""."""
     kept = {name: value for name, value in meta.items() if name in METADATA_MEMBERS}
     for name in ("labels", "annotations"):
         if isinstance(kept.get(name), dict):
@@ -109,7 +109,7 @@ def decoded(meta: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def malformed(meta: Mapping[str, Any]) -> Iterator[Cause]:
-    """Yield the labels, annotations, owners and finalizers that no writer may store."""
+    """Yield the errors in labels, annotations, owners and finalizers that apply even to a test's direct writes."""
     for key, value in (meta.get("labels") or {}).items():
         yield from (invalid("labels", key, error) for error in _qualified_name(key))
         yield from (invalid("labels", value, error) for error in (_WORD.errors(value) if value else ()))
@@ -126,7 +126,7 @@ def malformed(meta: Mapping[str, Any]) -> Iterator[Cause]:
 
 
 def for_clients(meta: Mapping[str, Any], *, finalizers_need_domain: bool) -> Iterator[Cause]:
-    """Yield what else a client is refused. A test may abbreviate its own objects, and make them as large as it likes."""
+    """Yield the errors that apply only to HTTP clients. A test's direct writes may be incomplete or oversized."""
     annotations = meta.get("annotations") or {}
     if sum(_size(key) + _size(value or "") for key, value in annotations.items()) > _MAX_ANNOTATIONS_BYTES:
         yield "metadata.annotations", "Too long", f"may not be more than {_MAX_ANNOTATIONS_BYTES} bytes"
@@ -145,7 +145,7 @@ def for_clients(meta: Mapping[str, Any], *, finalizers_need_domain: bool) -> Ite
 
 
 def invalid(member: str, value: object, error: str) -> Cause:
-    """The cause for a member of `metadata` with a value that it cannot have."""
+    """Build the validation error for an invalid value in a field of `metadata`."""
     return f"metadata.{member}", "Invalid value", f"{json.dumps(value, ensure_ascii=False)}: {error}"
 
 

@@ -1,6 +1,6 @@
-"""The changes that the API server makes to an object before it stores it: uid, versions, generation, finalizers, status.
+"""The API server's write path: UIDs, resource versions, generations, finalizers, status and validation.
 
-The rules and the wording of refusals are those of Kubernetes 1.34.
+The rules and the error messages are those of Kubernetes 1.34.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from informer.testing.apiserver.requests import RecordedRequest
 Object: TypeAlias = dict[str, Any]
 Propagation: TypeAlias = Literal["Foreground", "Background", "Orphan"]
 Validator: TypeAlias = Callable[[Mapping[str, Any]], Iterable[tuple[str, str]]]
-"""Checks a new state of an object; yields (field path, what is wrong with it)."""
+"""Validates an object before it is stored, and yields a (field path, message) pair for each problem."""
 
 _EMPTY: Final[tuple[Any, ...]] = ("", [], {}, None)
-"""The values that Go leaves out of metadata."""
+"""The empty values that Go omits when it serializes metadata."""
 _COLLECTOR_FINALIZERS: Final = {"Orphan": "orphan", "Foreground": "foregroundDeletion"}
 _NAMESPACES: Final = ("", "v1", "namespaces")
 _NOT_SPEC: Final = ("kind", "apiVersion", "metadata", "status")
@@ -45,11 +45,12 @@ _SERVER_SET: Final = (
 
 @frozen
 class Subresource:
-    """A subresource that a test answers: gets the request and its decoded body, returns status and JSON.
+    """A subresource that a test has added with a handler of its own.
 
     Attributes:
-        answer: called for each POST; that of `log` for each GET.
-        discovery: what the resource's list of discovery says about it besides its name.
+        answer: Receives the request and its decoded body, and returns the status code and the response body. It is
+            called for POST requests, and for GET requests to `log`.
+        discovery: Additional fields for the subresource's entry in API discovery.
     """
 
     answer: Callable[[RecordedRequest, Any], Awaitable[tuple[int, Any]]]
@@ -58,7 +59,7 @@ class Subresource:
 
 @define(eq=False)
 class Served:
-    """One resource as the server serves it: its words, its rules and its table."""
+    """A resource that the server serves, with its kind, its validation rules and the table of its objects."""
 
     resource: Resource
     table: Table
@@ -80,12 +81,12 @@ class Served:
 
     @property
     def has_log(self) -> bool:
-        """True for pods."""
+        """Whether the resource has a `log` subresource, which only pods do."""
         return (self.resource.group, self.resource.plural) == ("", "pods")
 
     @property
     def needs_version(self) -> bool:
-        """True when a PUT must say which version it replaces."""
+        """Whether a PUT must include `metadata.resourceVersion`."""
         return self.built_in is None or self.built_in.needs_version
 
     @property
@@ -94,14 +95,14 @@ class Served:
         return self.built_in is None or self.built_in.generation
 
     def get(self, key: Key) -> Stored:
-        """The current version; raises the server's 404."""
+        """Return the current version of an object, or raise a 404 error."""
         try:
             return self.table.objects[key]
         except KeyError:
             raise api_errors.not_found(self.resource, key[1]) from None
 
     def stored(self, key: Key, version: int, obj: Mapping[str, Any]) -> Stored:
-        """An object with this version, as bytes; 0 for one that was never stored."""
+        """Encode an object with the given resource version. Version 0 means none, as in the dry run of a create."""
         meta = obj["metadata"] | {"resourceVersion": str(version or "")}
         obj = {**obj, "metadata": {name: value for name, value in meta.items() if value not in _EMPTY}}
         if self.built_in is None:
@@ -113,7 +114,9 @@ class Served:
         return Stored(key, version, whole if self.typed_items else item, whole)
 
     def list_body(self, meta: Mapping[str, Any], items: Iterable[bytes]) -> bytes:
-        """A LIST. Its items are followed by `kind` and `metadata` for custom resources, and preceded by them for other kinds."""
+        """Encode a LIST response. `kind` and `metadata` precede the items of a built-in kind, and otherwise follow
+        them.
+        """
         head = {"kind": f"{self.kind}List", "apiVersion": self.api_version, "metadata": meta}
         joined = b'"items":[' + b",".join(items) + b"]"
         if self.built_in is not None:
@@ -122,7 +125,7 @@ class Served:
         return first[:-1] + b"," + joined + b"," + encoding.encode(head, sort=True)[1:]
 
     def bookmark(self, version: int, *, marked: bool = False) -> bytes:
-        """The object of a BOOKMARK event; `marked` says that the initial events end here."""
+        """Encode the object of a BOOKMARK event. `marked` adds the annotation that ends a streaming list."""
         meta: dict[str, Any] = {"resourceVersion": str(version)}
         if marked:
             meta["annotations"] = {"k8s.io/initial-events-end": "true"}
@@ -136,10 +139,11 @@ class WriteOptions:
     """The options of a write.
 
     Attributes:
-        manager: who owns the changed fields from now on; empty for a test's own objects, which have no owner.
-        subresource: `status`, `scale`, or empty.
-        direct: the test itself writes, without HTTP. It may set the status through the main path.
-        dry_run: check and answer, but store nothing.
+        manager: The field manager that will own the changed fields. It is empty for a test's direct writes.
+        subresource: `status`, `scale`, or an empty string.
+        direct: Whether the test is writing through a `FakeCluster` method instead of HTTP. Such a write may set the
+            status without using the subresource.
+        dry_run: Whether to validate the write and return its result without storing it.
     """
 
     manager: str = ""
@@ -148,11 +152,11 @@ class WriteOptions:
     dry_run: bool = False
 
     def update_by(self, served: Served) -> Manager:
-        """The owner of what an ordinary write changes."""
+        """Return the `managedFields` identity of this write as an Update operation."""
         return Manager(self.manager or "test", "Update", served.api_version, self.subresource)
 
     def applied_by(self, served: Served) -> Manager:
-        """The owner of what an apply names."""
+        """Return the `managedFields` identity of this write as an Apply operation."""
         return Manager(self.manager, "Apply", served.api_version, self.subresource)
 
 
@@ -163,13 +167,13 @@ class Objects:
     history: History
     served: Mapping[tuple[str, str, str], Served]
     now: Callable[[], datetime]
-    random: random.Random = field(factory=lambda: random.Random(0))  # names and uids repeat from run to run
+    random: random.Random = field(factory=lambda: random.Random(0))  # seeded, so names and UIDs are repeatable
     finish_deletions: bool = True
 
     def create(
         self, served: Served, namespace: str, obj: Mapping[str, Any], options: WriteOptions, *, applied: bool = False
     ) -> Stored:
-        """POST. A status given by an HTTP client is dropped, as for every kind with a status subresource."""
+        """Create an object. If the kind has a status subresource, a status sent over HTTP is dropped."""
         new = encoding.copy(dict(obj))
         meta = new["metadata"] = _metadata(new, options)
         name = meta.get("name") or ""
@@ -202,14 +206,14 @@ class Objects:
         return self._put(served, (namespace, name), new, dry_run=options.dry_run)
 
     def create_by_put(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
-        """PUT of an object that does not exist, for the kinds that allow it. Its version is not compared."""
+        """Create an object from a PUT request, which some kinds allow. A `resourceVersion` in the body is ignored."""
         meta = dict(obj.get("metadata") or {})
         meta.pop("resourceVersion", None)
         self.check_key(key, meta)
         return self.create(served, key[0], {**obj, "metadata": meta}, options)
 
     def update(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
-        """PUT, of the object or of its status. Without a change, nothing is written and the version stays."""
+        """Replace an object or its status. A no-op update stores nothing and keeps the resource version."""
         uid, wanted = served.get(key).metadata.get("uid", ""), (obj.get("metadata") or {}).get("uid")
         if wanted and wanted != uid:
             why = f"Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}"
@@ -236,7 +240,7 @@ class Objects:
         return self._replace(served, key, new, options)
 
     def patch(self, served: Served, key: Key, patch: patches.Patch, options: WriteOptions) -> Stored:
-        """PATCH. A resource version inside is compared like a PUT's."""
+        """Patch an object. A `resourceVersion` in the patch is a precondition, as it is in a PUT."""
         before = served.get(key).copy()
         after = patches.patched(before, patch)
         if not options.direct and not metadata_rules.type_error(before.get("metadata")):
@@ -248,7 +252,7 @@ class Objects:
     def apply(
         self, served: Served, key: Key, body: Mapping[str, Any], options: WriteOptions, *, force: bool
     ) -> tuple[bool, Stored]:
-        """Server-side apply; the first value says whether it created the object."""
+        """Perform a server-side apply. Return whether it created the object, and the resulting object."""
         config: Object = encoding.copy(body)
         meta = config["metadata"] = config.get("metadata") or {}
         if meta.get("managedFields"):
@@ -295,7 +299,7 @@ class Objects:
 
     @staticmethod
     def _replaced(served: Served, before: Object, obj: Mapping[str, Any], options: WriteOptions) -> Object:
-        """The object after a write to its main path or its status, each of which leaves the other part alone."""
+        """Return the object after a write. A status write changes only `status`, and other HTTP writes preserve it."""
         if options.subresource == "status":
             status = {"status": encoding.copy(obj["status"])} if obj.get("status") is not None else {}
             rest = {name: value for name, value in before.items() if name != "status"}
@@ -315,7 +319,9 @@ class Objects:
     def _replace(self, served: Served, key: Key, new: Object, options: WriteOptions) -> Stored:
         self._validate(served, key[1], served.get(key).metadata, new, options)
         if new["metadata"].get("deletionTimestamp") and not new["metadata"].get("finalizers"):
-            answer = self._remove(served, key, new, dry_run=True)  # unlike a DELETE's, it has the old version
+            # This write removes the last finalizer. Unlike the response to a DELETE, its response keeps the old
+            # version.
+            answer = self._remove(served, key, new, dry_run=True)
             self._remove(served, key, new, dry_run=options.dry_run)
             return answer
         return self._put(served, key, new, dry_run=options.dry_run)
@@ -329,7 +335,7 @@ class Objects:
         preconditions: Mapping[str, str] | None = None,
         dry_run: bool = False,
     ) -> tuple[bool, Stored]:
-        """DELETE; the first value says whether the object went at once, the second is its state then."""
+        """Delete an object or mark it for deletion. Return whether it was removed immediately, and its last state."""
         old = served.get(key)
         self._check_preconditions(served, old, preconditions or {})
         finalizers = had = old.metadata.get("finalizers") or []
@@ -350,17 +356,17 @@ class Objects:
             if served is self.served.get(_NAMESPACES):
                 new["status"] = new.get("status", {}) | {"phase": "Terminating"}
         marked = old if new == old.tree else self._put(served, key, new, dry_run=dry_run)
-        if added and self.finish_deletions:  # no garbage collector would ever remove its finalizer
+        if added and self.finish_deletions:  # stand in for the garbage collector, which removes its finalizer
             meta["finalizers"] = finalizers
             (self._put if finalizers else self._remove)(served, key, new, dry_run=dry_run)
         return False, marked
 
     def remove(self, served: Served, key: Key) -> None:
-        """Delete an object at once, finalizers or not."""
+        """Remove an object immediately, even if it has finalizers."""
         self._remove(served, key, served.get(key).tree, dry_run=False)
 
     def put_raw(self, served: Served, key: Key, raw: bytes | Callable[[str], bytes]) -> Stored:
-        """Store bytes that no validation has seen; a callable gets the new resource version."""
+        """Store bytes without validation. If `raw` is a function, it receives the new version and returns the bytes."""
 
         def make(version: int) -> Stored:
             data = raw(str(version)) if callable(raw) else raw
@@ -388,7 +394,8 @@ class Objects:
         def last(version: int) -> Stored:
             if isinstance(new.get("metadata"), dict):
                 return served.stored(key, version, new)
-            return Stored(key, version, before.item, before.whole)  # bytes put raw, which cannot be given a version
+            # malformed bytes from `put_raw` have no metadata in which to set the version
+            return Stored(key, version, before.item, before.whole)
 
         return last(before.version) if dry_run else self.history.remove(served.table, key, last)
 
@@ -409,7 +416,7 @@ class Objects:
             return  # a test may use one object for several resources
         kind = served.kind
         if not (served.resource.kind or served.built_in) and str(obj.get("kind")).capitalize() == kind:
-            kind = obj["kind"]  # ours is guessed from the plural, which has no capital letters
+            kind = obj["kind"]  # the fake guessed the kind from the plural, so accept the client's capitalization
         for member, value in (("kind", kind), ("apiVersion", served.api_version)):
             if (obj.get(member) or value) != value:
                 fault = (member, "Invalid value", f"{json.dumps(obj[member])}: must be {value}")
@@ -417,7 +424,7 @@ class Objects:
 
     @staticmethod
     def check_key(key: Key, meta: Mapping[str, Any]) -> None:
-        """Refuse a body that is meant for another object than the URL."""
+        """Reject a request body whose name or namespace differs from the URL's."""
         for what, wanted, url in (
             ("namespace", key[0], "namespace on the request"),
             ("name", key[1], "name on the URL"),
@@ -431,7 +438,7 @@ class Objects:
         if meta.get("resourceVersion") and meta["resourceVersion"] != old.metadata.get("resourceVersion"):
             raise api_errors.conflict(served.resource, old.key[1])
         if options.subresource and served.built_in is None:
-            return  # the status of a custom resource is written without a look at the rest, uid included
+            return  # a status write to a custom resource ignores all other fields, even the UID
         alive = not options.direct and not old.metadata.get("deletionTimestamp")
         for member in ("uid", "deletionTimestamp") if alive else ("uid",):
             if meta.get(member) and meta[member] != old.metadata.get(member):
@@ -461,7 +468,7 @@ class Objects:
 
     @staticmethod
     def _check_immutable(served: Served, name: str, before: Object, new: Object) -> None:
-        """Refuse to change the content of a Secret or ConfigMap that is closed."""
+        """Reject a change to the data of a Secret or ConfigMap that has `immutable: true`."""
         if served.built_in is None or not before.get("immutable"):
             return
         text = "field is immutable when `immutable` is set"
@@ -472,7 +479,7 @@ class Objects:
 
     @staticmethod
     def _carry_over(served: Served, before: Object, new: Object) -> None:
-        """Keep the fields that only the server writes."""
+        """Copy the server-managed metadata from the old object to the new one, and update the generation."""
         meta = new["metadata"]
         for name in _SERVER_SET:
             meta.pop(name, None)
@@ -493,7 +500,7 @@ class Objects:
 
     @staticmethod
     def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:
-        # What a test has stored stays writable: only new errors count.
+        # Only errors that this write introduces count, so that an invalid object stored by a test can still be updated.
         known = _metadata_errors(served, old_meta, options)
         causes = [cause for cause in _metadata_errors(served, new["metadata"], options) if cause not in known]
         if served.built_in and not options.direct and not options.subresource:
@@ -515,7 +522,7 @@ def _metadata_errors(served: Served, meta: Mapping[str, Any], options: WriteOpti
     rules, name = served.built_in or BuiltIn(finalizers_need_domain=False), str(meta.get("name", ""))
     causes = [metadata_rules.invalid("name", name, error) for error in rules.names.errors(name)]
     if metadata_rules.type_error(meta):
-        return causes  # a test has broken it on purpose; a client does not get this far
+        return causes  # only a test's direct write gets here with wrong types, and it may store them
     if prefix := meta.get("generateName"):
         whole = re.sub(r".-$", "a", prefix)
         causes += [metadata_rules.invalid("generateName", prefix, error) for error in rules.names.errors(whole)]
@@ -530,7 +537,7 @@ def _spec(obj: Object) -> Object:
 
 
 def _managed_fields(before: Object, new: Object, options: WriteOptions) -> list[Object]:
-    """The owners to start from: a body without any leaves them as they are, one empty entry forgets them."""
+    """Choose an update's initial `managedFields`. A body without any keeps the old entries, and `[{}]` clears them."""
     given = new["metadata"].get("managedFields")
     if given == [{}]:
         return []
@@ -540,7 +547,7 @@ def _managed_fields(before: Object, new: Object, options: WriteOptions) -> list[
 
 
 def _content(served: Served, obj: Object) -> Object:
-    """The parts of an object that a write has to change, or nothing is written."""
+    """Normalize an object for no-op detection: a write is skipped if the result is equal before and after it."""
     meta = {
         name: value
         for name, value in obj["metadata"].items()

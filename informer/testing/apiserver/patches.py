@@ -13,11 +13,11 @@ Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
 
 
 class PatchError(ValueError):
-    """The patch cannot be applied to this object: a failed test, a missing path."""
+    """A JSON patch cannot be applied, for example because a `test` operation failed or a path does not exist."""
 
 
 def patched(target: Any, patch: Patch) -> Any:
-    """The target with a patch of either kind applied; raises the server's 422."""
+    """Return the result of a merge patch or a JSON patch. A JSON patch that cannot be applied raises a 422 error."""
     if not isinstance(patch, list):
         return merge_patch(target, patch)
     try:
@@ -28,7 +28,7 @@ def patched(target: Any, patch: Patch) -> Any:
 
 
 def merge_patch(target: Any, patch: Any) -> Any:
-    """The target with a merge patch applied; null removes a member, a list replaces a list."""
+    """Return the result of a merge patch, in which null removes a field and a list replaces the whole list."""
     if not isinstance(patch, dict):
         return copy.deepcopy(patch)
     result = dict(target) if isinstance(target, dict) else {}
@@ -41,12 +41,13 @@ def merge_patch(target: Any, patch: Any) -> Any:
 
 
 def json_patch(target: Any, operations: list[dict[str, Any]]) -> Any:
-    """The target with all operations applied, or none.
+    """Return the result of a JSON patch. The target itself is not modified.
 
     Raises:
-        PatchError: an operation failed; names it.
+        PatchError: An operation failed. The message names the operation.
     """
-    document: Any = {"": copy.deepcopy(target)}  # the root as a member, so that the empty pointer needs no special case
+    # Wrapping the root in a dict means that the empty JSON pointer needs no special case.
+    document: Any = {"": copy.deepcopy(target)}
     for operation in operations:
         try:
             _apply(document, operation)
@@ -110,7 +111,7 @@ def _pop(document: Any, steps: list[str]) -> Any:
 
 
 def _same(one: Any, other: Any) -> bool:
-    # JSON's true is not its 1, though Python's is.
+    # In Python, True == 1, but in JSON they are different values.
     if isinstance(one, dict) and isinstance(other, dict):
         return one.keys() == other.keys() and all(_same(one[name], other[name]) for name in one)
     if isinstance(one, list) and isinstance(other, list):

@@ -1,4 +1,4 @@
-"""The role that a program needs, from what it asked for."""
+"""Generates an RBAC role from the requests that a program has made."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import Final
 from informer.testing.apiserver.requests import RecordedRequest
 
 VERBS: Final = ("get", "list", "watch", "create", "update", "patch", "delete", "deletecollection")
-# A lease that was created is renewed seconds later, and an Event that happens again is counted: a test may end before.
+# A program that creates a Lease later renews it, and one that creates an Event patches its count when it recurs. A test
+# may end before that second request, so the first verb implies the second.
 _FOLLOWS_CREATE: Final = {("coordination.k8s.io", "leases"): "update", ("", "events"): "patch"}
 
 
@@ -21,12 +22,12 @@ def role(
     *,
     for_manager: bool,
 ) -> str:
-    """A ClusterRole, or the Role of one namespace, as YAML. `plurals` has the resources by group and kind."""
-    # A manager puts an Event on each unreadable object, which few tests have.
+    """Return a ClusterRole as YAML, or a Role if `namespace` is given. `plurals` maps (group, kind) to the plural."""
+    # A Manager records an Event for each invalid object. Few tests have such an object, so always grant the permission.
     verbs: dict[tuple[str, str], set[str]] = {("", "events"): {"create", "patch"}} if for_manager else {}
     for request in requests:
         if not request.verb:
-            continue  # discovery and health: every authenticated user may
+            continue  # discovery and health endpoints are open to every authenticated user
         if namespace is not None and request.namespace != namespace:
             where = f"namespace {request.namespace}" if request.namespace else "the whole cluster"
             raise ValueError(
@@ -37,7 +38,7 @@ def role(
         needed = verbs.setdefault((request.group, resource), set())
         needed.add(request.verb)
         if request.status == 201 and request.verb in ("update", "patch"):
-            needed.add("create")  # an apply, or a PUT of a lease, that found nothing
+            needed.add("create")  # an apply or a PUT that creates an object also needs `create`
         if request.verb == "create" and (request.group, resource) in _FOLLOWS_CREATE:
             needed.add(_FOLLOWS_CREATE[request.group, resource])
     for group, resource, verb in _for_owner_references(requests, plurals):
@@ -62,7 +63,7 @@ def role(
 def _for_owner_references(
     requests: Sequence[RecordedRequest], plurals: Mapping[tuple[str, str], str]
 ) -> Iterator[tuple[str, str, str]]:
-    """Yield group, resource and verb of what the admission plugin OwnerReferencesPermissionEnforcement requires."""
+    """Yield each (group, resource, verb) that the admission plugin OwnerReferencesPermissionEnforcement requires."""
     created_with: dict[str, list[str]] = {}
     for request in requests:
         if request.status not in {200, 201} or request.subresource:
@@ -78,7 +79,7 @@ def _for_owner_references(
         owners = [reference.get("uid") for reference in references]
         if request.status == 201:
             created_with[request.path] = owners
-            changes_owners = request.flag("force")  # a forced apply would also have taken an object that exists
+            changes_owners = request.flag("force")  # a forced apply could also adopt an existing object
         else:
             changes_owners = request.verb == "patch" and created_with.get(request.path) != owners
         if owners and changes_owners:

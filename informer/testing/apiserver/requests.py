@@ -1,4 +1,4 @@
-"""The requests of clients: the log of them, and how a URL path is read."""
+"""`RecordedRequest`: an HTTP request, with its URL path parsed into the parts of a Kubernetes API request."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ from attrs import define, field
 
 from informer.core.resource import Resource
 
-_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})  # as Go reads a bool
+_TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})  # as in Go's strconv.ParseBool
 _VERBS: Final = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 _SECRET_HEADERS: Final = frozenset({"authorization", "cookie", "proxy-authorization"})
 
 
 @define(eq=False)
 class RecordedRequest:
-    """One request as the server saw it.
+    """An HTTP request that a `FakeApiServer` has received. `server.requests` lists them all.
 
     Attributes:
-        method: HTTP method.
-        path: URL path, decoded.
-        query: URL parameters.
-        headers: with lower-case names and without credentials.
-        time: `loop.time()` when it arrived.
-        body: the body's bytes.
-        verb: `list`, `watch`, `get`, `create`, `update`, `patch`, `delete`, `deletecollection`, as RBAC calls it; empty
-            for paths that name no resource.
-        group: of the resource asked for; empty for other paths, and for the core group.
-        version: of the resource.
-        plural: of the resource.
-        namespace: empty for all namespaces and cluster-scoped resources.
-        name: the object's name, empty for a collection.
-        subresource: such as `status` or `eviction`.
-        status: HTTP status of the answer; None while (or if) there is none.
+        method: The HTTP method.
+        path: The percent-decoded URL path.
+        query: The query parameters.
+        headers: The request headers, with lower-case names. Headers that carry credentials are omitted.
+        time: The value of `loop.time()` when the request arrived.
+        body: The raw request body.
+        verb: The RBAC verb: `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`. It
+            is empty if the path names no resource, as in discovery.
+        group: The resource's API group. It is empty for the core group, and if the path names no resource.
+        version: The resource's API version.
+        plural: The resource's plural name.
+        namespace: The namespace. It is empty for a request across all namespaces and for a cluster-scoped resource.
+        name: The object's name. It is empty for a request to a collection.
+        subresource: The subresource, such as `status` or `eviction`, or an empty string.
+        status: The HTTP status code of the response, or None if no response has been started.
     """
 
     method: str
@@ -56,7 +56,7 @@ class RecordedRequest:
     def read(
         cls, method: str, raw_path: str, query: Mapping[str, str], headers: Mapping[str, str], time: float, body: bytes
     ) -> RecordedRequest:
-        """Understand a request; paths that are none of the API's are recorded with an empty verb."""
+        """Parse an HTTP request. If its path names no resource, `verb` and the resource's attributes stay empty."""
         shown = {name.lower(): value for name, value in headers.items() if name.lower() not in _SECRET_HEADERS}
         record = cls(method, unquote(raw_path), dict(query), shown, time, body)
         parts = [unquote(part) for part in raw_path.strip("/").split("/")]
@@ -74,20 +74,20 @@ class RecordedRequest:
 
     @property
     def wants_watch(self) -> bool:
-        """True when `watch` is set to anything that Go takes for true."""
+        """Whether the query parameter `watch` is true."""
         return self.query.get("watch", "") in _TRUE
 
     def asks_for(self, resource: Resource) -> bool:
-        """True for a request for that resource or its objects."""
+        """Return whether the request is for this resource: its collection, one of its objects, or a subresource."""
         return (self.group, self.version, self.plural) == (resource.group, resource.version, resource.plural)
 
     @property
     def metadata_only(self) -> bool:
-        """True when objects are asked for as `PartialObjectMetadata`."""
+        """Whether the Accept header requests objects as `PartialObjectMetadata`."""
         return "as=PartialObjectMetadata" in self.headers.get("accept", "")
 
     def flag(self, name: str) -> bool:
-        """A boolean URL parameter."""
+        """Return whether a boolean query parameter is present and true, in any spelling that Go accepts."""
         return self.query.get(name, "") in _TRUE
 
     def _verb(self) -> str:

@@ -1,4 +1,4 @@
-"""The way of a request into the server: faults first, then who it is, what it may, and who answers it."""
+"""Request dispatch: faults come first, then authentication, then authorization, and then the verb's handler."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _API_SERVICES = Resource("apiregistration.k8s.io", "v1", "apiservices", namespac
 
 @define(eq=False)
 class Router:
-    """Answers every request, or raises the `StatusError` that does. More subresources: `FakeApiServer.add_subresource`."""
+    """Passes each request to its handler. A rejected request raises `StatusError`, which the caller sends."""
 
     served: Mapping[tuple[str, str, str], Served]
     removed: Collection[tuple[str, str, str]]
@@ -35,7 +35,7 @@ class Router:
     denials: list[Match] = Factory(list)
 
     async def answer(self, exchange: Exchange) -> None:
-        """Answer, unless a fault does."""
+        """Handle a request, passing it through the first applicable fault if there is one."""
         fault = self.faults.take(exchange.request)
         if fault is None:
             await self._serve(exchange)
@@ -43,11 +43,11 @@ class Router:
             await fault(exchange, lambda: self._serve(exchange))
 
     def forbid(self, resource: Resource, verbs: tuple[str, ...], namespace: str | None) -> None:
-        """Refuse these verbs (none: all of them) from now on."""
+        """Deny these verbs on a resource from now on. An empty tuple denies all verbs."""
         self.denials += [match(verb, resource, namespace=namespace) for verb in verbs or (None,)]
 
     def allow(self, resource: Resource) -> None:
-        """Take every refusal for a resource back."""
+        """Undo every `forbid` call for a resource."""
         self.denials = [denial for denial in self.denials if denial.resource != resource]
 
     def asks_for_removed_definition(self, request: RecordedRequest) -> bool:

@@ -36,7 +36,10 @@ def patch(objects: Objects, served: Served, key: Key, change: patches.Patch, opt
 
 
 def update(objects: Objects, served: Served, key: Key, scale: Mapping[str, Any], options: WriteOptions) -> Object:
-    """Write `spec.replicas` of a Scale into its object, and return the new Scale. Uid and version are preconditions."""
+    """Copy `spec.replicas` from a Scale to its object, and return the new Scale.
+
+    The Scale's UID and resource version are preconditions, if it has them.
+    """
     meta, spec = scale.get("metadata") or {}, scale.get("spec") or {}
     objects.check_key(key, meta)
     replicas = spec.get("replicas") or 0 if isinstance(spec, dict) else spec
@@ -55,7 +58,7 @@ def update(objects: Objects, served: Served, key: Key, scale: Mapping[str, Any],
 
 
 def _selector_text(selector: Mapping[str, Any]) -> str:
-    """Return a label selector as `kubectl -l` takes it. That of a ReplicationController is a plain map."""
+    """Format a label selector as a string for `kubectl -l`. A ReplicationController's selector is a plain map."""
     labels = selector.get("matchLabels", {} if "matchExpressions" in selector else selector)
     terms = [(name, f"{name}={value}") for name, value in labels.items()]
     for term in selector.get("matchExpressions", ()):

@@ -1,4 +1,4 @@
-"""The verbs of one resource over HTTP: from a request's path and body to the store and back."""
+"""The handlers of the REST verbs. Each parses a request, calls the object store, and sends the response."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ _SURROGATE = re.compile(rb"(?<!\\)(\\\\)*\\u[dD][89a-fA-F]")
 
 @define(eq=False)
 class Verbs:
-    """Answers everything but WATCH and subresources that a test answers."""
+    """Handles all resource requests except watches and the subresources that a test has added."""
 
     objects: Objects
 
     async def handle(self, exchange: Exchange, served: Served) -> None:
-        """Answer by verb; raises the refusal's StatusError."""
+        """Dispatch a request by subresource and verb. A rejected request raises `StatusError`."""
         request = exchange.request
         match request.subresource:
             case "scale" if served.has_scale:
@@ -151,7 +151,7 @@ class Verbs:
 
 
 async def _answer_empty_log(exchange: Exchange, served: Served) -> None:
-    """No container runs here. A test that needs lines gives them with `add_subresource`."""
+    """Send an empty pod log, because no container runs. A test can supply a log with `add_subresource`."""
     request = exchange.request
     if request.verb != "get":
         raise api_errors.method_not_allowed()
@@ -174,7 +174,7 @@ def _content_type(request: RecordedRequest) -> str:
 
 
 def _patch_of(request: RecordedRequest, served: Served) -> Patch:
-    """Return the body of a PATCH that is no apply."""
+    """Parse and validate the body of a PATCH request that is not a server-side apply."""
     kind = _content_type(request)
     if request.flag("force"):
         raise api_errors.invalid_option("patch", "force", "Forbidden", "may not be specified for non-apply patch")
@@ -204,7 +204,10 @@ def _options(request: RecordedRequest) -> WriteOptions:
 
 
 def _yaml(body: bytes) -> Any:
-    """Read an applied object. Most clients send JSON, which is YAML but for characters beyond U+FFFF in two escapes."""
+    """Parse the YAML body of a server-side apply.
+
+    Most clients send JSON. That is valid YAML, except that the real server rejects escaped UTF-16 surrogate pairs.
+    """
     if _SURROGATE.search(body):
         text = "error converting YAML to JSON: yaml: found invalid Unicode character escape code"
         raise api_errors.bad_request(f"error decoding YAML: {text}")
@@ -229,7 +232,8 @@ def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
     expected = {"kind": served.kind, "apiVersion": served.api_version}
     for name, value in expected.items():
         found = obj.get(name)
-        # A built-in kind may leave both out. For a custom resource, another kind is a matter of validation.
+        # A built-in object may omit `kind` and `apiVersion`. A custom resource needs both, but a wrong `kind` is
+        # rejected later, by validation (422).
         if found != value and (found if served.built_in else name != "kind" or not found):
             raise api_errors.bad_request(f"{problem}: its {name} is {found!r}, not {value!r}")
     if error := metadata_rules.type_error(obj.get("metadata")):
@@ -238,7 +242,7 @@ def _object(request: RecordedRequest, served: Served) -> Mapping[str, Any]:
 
 
 def _delete_options(request: RecordedRequest) -> Mapping[str, Any]:
-    """The options in the body. Those in the URL count only when there is no body, `dryRun` too."""
+    """Return the DeleteOptions. Like the real server, ignore the query string, even `dryRun`, if there is a body."""
     if not request.body:
         orphan = request.flag("orphanDependents") if "orphanDependents" in request.query else None
         return {**request.query, "orphanDependents": orphan}

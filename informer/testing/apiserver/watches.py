@@ -1,4 +1,4 @@
-"""WATCH: the log as a stream of lines, with bookmarks, streaming lists, selectors and the server's own time limit."""
+"""WATCH requests: streams the change log as events, with bookmarks, streaming lists, selectors and timeouts."""
 
 from __future__ import annotations
 
@@ -24,16 +24,17 @@ StreamingLists: TypeAlias = Literal["marked", "unmarked", "refused"]
 
 @define(eq=False)
 class WatchRules:
-    """Settings of watches; a change applies to later ones.
+    """The settings of a server's watches, available as `server.watch_rules`. Change them before a watch starts.
 
     Attributes:
-        bookmark_period: seconds between bookmarks; None for none.
-        final_bookmark: seconds before `timeoutSeconds` at which a last bookmark is sent.
-        streaming_lists: `marked` as since Kubernetes 1.32, `unmarked` as a hop that loses the marker (kubernetes#139716),
-            `refused` as an older server.
-        expired_in_stream: answer an expired version with 200 and an ERROR event, as servers with a watch cache do, instead
-            of HTTP 410.
-        timeout: seconds between which a watch without `timeoutSeconds` is ended.
+        bookmark_period: Seconds between bookmarks, or None to send no periodic bookmarks.
+        final_bookmark: The last bookmark is sent this many seconds before the watch times out.
+        streaming_lists: `marked` ends the initial events with an annotated bookmark, as Kubernetes does since 1.32.
+            `unmarked` omits that bookmark, like an intermediary that loses it (kubernetes#139716). `refused` rejects
+            streaming lists, like an older server.
+        expired_in_stream: Whether an expired resource version gets a 200 response with an ERROR event, as from a
+            server with a watch cache. Otherwise it gets HTTP 410.
+        timeout: The range of seconds from which the duration of a watch without `timeoutSeconds` is drawn.
     """
 
     bookmark_period: float | None = 60.0
@@ -45,7 +46,13 @@ class WatchRules:
 
 @define(eq=False)
 class OpenWatch:
-    """One watch being served. `orders` come from the test: extra bytes to send, or how to end, and after which version."""
+    """The state of one open watch.
+
+    Attributes:
+        position: The resource version up to which the watch has processed the log.
+        orders: Instructions from the test. Each has a resource version, and the bytes to send or the `End` to apply
+            once the watch has reached that version.
+    """
 
     request: RecordedRequest
     served: Served
@@ -54,16 +61,16 @@ class OpenWatch:
     _changed: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     def order(self, version: int, what: bytes | End) -> None:
-        """Once everything up to this version is sent, send these bytes, or end."""
+        """Queue raw bytes or an `End`, to take effect after all events up to this version have been sent."""
         self.orders.append((version, what))
         self._changed.set()
 
     def wake(self) -> None:
-        """Look at the log again."""
+        """Wake the watch, so that it checks the log for new entries."""
         self._changed.set()
 
     async def wait_for_changes(self, until: float) -> None:
-        """Wait for something to do, at most until this loop time."""
+        """Wait until the watch is woken, or until `loop.time()` reaches `until`."""
         try:
             async with asyncio.timeout_at(None if until == math.inf else until):
                 await self._changed.wait()
@@ -74,10 +81,10 @@ class OpenWatch:
 
 @define(eq=False)
 class WatchServer:
-    """Serves watches of one history.
+    """Serves the watches of all resources in one `History`.
 
     Attributes:
-        open: the watches being served now.
+        open: The watches that are currently open.
     """
 
     history: History
@@ -87,7 +94,7 @@ class WatchServer:
     open: set[OpenWatch] = Factory(set)
 
     async def serve(self, exchange: Exchange, served: Served) -> None:
-        """Answer a WATCH until its time is up or the test ends it."""
+        """Serve a WATCH request until it times out or the test ends it."""
         request = exchange.request
         selected = selection(served, request)
         streaming = self._check(request.query)
@@ -116,7 +123,8 @@ class WatchServer:
             for _, stored in present:
                 if selected(stored):
                     await exchange.write(_line("ADDED", stored.whole, request), hold=True)
-            # The servers that know streaming lists mark the end of every beginning, asked for or not.
+            # A server that supports streaming lists sends this bookmark after the initial events of any watch, even if
+            # the client did not set `sendInitialEvents`.
             if initial and request.flag("allowWatchBookmarks") and self.rules.streaming_lists == "marked":
                 await exchange.write(
                     _line("BOOKMARK", served.bookmark(watch.position, marked=True), request), hold=True
@@ -135,7 +143,7 @@ class WatchServer:
         bookmarks = _Bookmarks(time, end, self.rules) if watch.request.flag("allowWatchBookmarks") else None
         table = watch.served.table
         while True:
-            if watch.position < table.forgotten:  # compaction took what it has not sent
+            if watch.position < table.forgotten:  # changes that the watch has not sent were compacted
                 expired = api_errors.watch_expired(watch.position, self.history.compacted)
                 await exchange.write(_line("ERROR", encode(expired.body)))
                 break
@@ -154,7 +162,7 @@ class WatchServer:
             if bookmarks and bookmarks.due() and watch.position <= self.history.version:
                 watch.position = self.history.version
                 await exchange.write(_line("BOOKMARK", watch.served.bookmark(watch.position), watch.request))
-            await exchange.flush()  # one chunk for all that was there
+            await exchange.flush()  # the pending events share an HTTP chunk
             if time() >= end:
                 break
             await watch.wait_for_changes(min(end, bookmarks.next if bookmarks else math.inf))
@@ -182,7 +190,7 @@ class WatchServer:
 
 @define(eq=False)
 class _Bookmarks:
-    """The times of bookmarks: every period, and once shortly before the end."""
+    """The bookmark schedule of one watch: periodically, and once more shortly before the watch times out."""
 
     time: Callable[[], float]
     end: float
@@ -208,7 +216,7 @@ class _Bookmarks:
 
 
 def _event(watch: OpenWatch, change: LogEntry, selected: Selection) -> bytes:
-    """One change as this watch's selection sees it: what leaves the selection is deleted for its client."""
+    """Encode a log entry as an event for one watch. An object that stops matching the selectors appears as DELETED."""
     was = change.old is not None and selected(change.old)
     if change.new is not None and selected(change.new):
         return _line("MODIFIED" if was else "ADDED", change.new.whole, watch.request)
@@ -220,7 +228,7 @@ def _event(watch: OpenWatch, change: LogEntry, selected: Selection) -> bytes:
 
 
 def _moved(served: Served, stored: Stored, version: int) -> bytes:
-    """The last state inside the selection, with the version at which it was left."""
+    """Encode an object's last state that matched the selectors, with the version of the write that ended the match."""
     if not stored.metadata:
         return stored.whole
     return served.stored(stored.key, version, stored.tree).whole
