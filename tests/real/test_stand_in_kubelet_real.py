@@ -1,0 +1,34 @@
+"""The script that replaces the kubelets behaves as the real kubelets in tests/nodes do, where a drain can tell."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer.resources import NODES, POD_DISRUPTION_BUDGETS
+from tests.real.clusters import Cluster, wait_until
+from tests.real.draining import Pool
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
+
+
+async def test_the_grace_period(core: Cluster) -> None:
+    """When a pod would take longer to stop than its grace period, it should be removed at the end of that period."""
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 1, stops_after=3600, terminationGracePeriodSeconds=1)
+    await core.kubectl("delete", "replicaset", "web", "--namespace", pool.namespace)
+
+    async def removed() -> bool:
+        return not await pool.pods(node)
+
+    await wait_until(removed)
+
+
+async def test_a_dead_node(core: Cluster) -> None:
+    """When a node dies, a PodDisruptionBudget should no longer count its pods as healthy."""
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    await pool.app("web", 2)
+    await pool.budget("web", 1)
+    await core.patch(NODES, node, {"metadata": {"annotations": {"realapi/dead": "true"}}})
+    await pool.status(POD_DISRUPTION_BUDGETS, "web", currentHealthy=0, disruptionsAllowed=0)
