@@ -111,7 +111,9 @@ class FakeEvictions:
     async def __call__(self, call: SubresourceCall) -> tuple[int, Any]:
         """Handle one eviction, following `EvictionREST.Create` in Kubernetes' `pkg/registry/core/pod/storage`."""
         body = self._check_body(call)
-        dry_run = call.request.query.get("dryRun") == "All"
+        options = body.get("deleteOptions") or {}
+        # `kubectl drain --dry-run=server` sends the option in the body, and other clients send it in the URL.
+        dry_run = call.request.query.get("dryRun") == "All" or bool(options.get("dryRun"))
         if call.namespace in self.terminating:
             _namespace_terminating(call)
         pod = self.server.get(PODS, call.name, namespace=call.namespace)
@@ -122,7 +124,6 @@ class FakeEvictions:
             self._ask_budgets(pod, dry_run=dry_run)
         # The real server checks the UID precondition after the PDB (seen on 1.20). A request for a pod that has been
         # replaced under the same name therefore still uses up an allowed disruption.
-        options = body.get("deleteOptions") or {}
         wanted, uid = (options.get("preconditions") or {}).get("uid"), pod["metadata"]["uid"]
         if wanted is not None and wanted != uid:
             why = f"Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}"

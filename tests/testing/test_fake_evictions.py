@@ -87,6 +87,15 @@ async def test_headroom_is_used_up(server: FakeApiServer, http: Http, evictions:
     assert allowed() == 0
 
 
+async def test_a_dry_run_in_the_body(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
+    """When `deleteOptions` ask for a dry run, as kubectl's do, it should keep the pod and the allowed disruptions."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
+    add_pod(server)
+    assert (await http("POST", PATH, {**EVICTION, "deleteOptions": {"dryRun": ["All"]}}))[0] == 201
+    assert (len(server.objects(PODS)), evictions.evicted) == (1, [])
+    assert server.get(BUDGETS, "web")["status"]["disruptionsAllowed"] == 1
+
+
 async def test_the_budget_is_judged_before_the_uid(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
     """When a replaced pod's budget has no headroom, the answer should be 429 and not 409."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
