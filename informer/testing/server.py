@@ -202,7 +202,7 @@ class FakeApiServer(FakeCluster):
         """Return the number of watches that are currently open, for one resource or for all."""
         return len(self._open(resource))
 
-    async def wait_until(self, condition: Callable[[], bool], *, timeout: float = 60.0) -> None:  # noqa: ASYNC109  # part of the message
+    async def wait_until(self, condition: Callable[[], bool], *, timeout: float = 60.0) -> None:  # noqa: ASYNC109  # the error reports it
         """Wait until a condition on the server's state is true.
 
         The condition is evaluated again whenever a request arrives or completes, a watch starts, or a connection

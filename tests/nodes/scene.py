@@ -94,7 +94,7 @@ class Scene:
         return await self.cluster.create(resource, {"metadata": {"name": name, "namespace": self.namespace}, **fields})
 
     async def install(self, objects: list[Object]) -> None:
-        """Create the objects of a manifest from the manual, with the scene's namespace in place of the manifest's."""
+        """Create the objects of a manifest, except its Namespace. They must already name the scene's namespace."""
         for obj in objects:
             group, _, version = obj["apiVersion"].rpartition("/")
             namespaced = "namespace" in obj["metadata"]

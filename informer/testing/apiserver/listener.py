@@ -125,7 +125,7 @@ class Site:
         """Make `wait_until` evaluate its condition again."""
         self._changed.set()
 
-    async def wait_until(self, condition: Callable[[], bool], timeout: float) -> None:  # noqa: ASYNC109  # part of the message
+    async def wait_until(self, condition: Callable[[], bool], timeout: float) -> None:  # noqa: ASYNC109  # the error reports it
         """Wait until the condition is true. It is evaluated again after each call of `notify`."""
         try:
             async with asyncio.timeout(timeout):

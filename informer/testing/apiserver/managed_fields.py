@@ -23,7 +23,7 @@ Object: TypeAlias = dict[str, Any]
 
 BEFORE_FIRST_APPLY: Final = "before-first-apply"
 
-# Only the server writes these, so they have no owner.
+# These metadata fields identify the object or are set by the server, so no field manager owns them.
 _NOT_OWNED: Final = frozenset(
     {
         *(
@@ -86,7 +86,7 @@ class Manager:
     subresource: str = ""
 
 
-class Conflict(Exception):  # noqa: N818  # as the API calls it
+class Conflict(Exception):  # noqa: N818  # named after the API's error reason
     """An apply would change fields that other managers own. `found` has a (manager, path) pair for each field."""
 
     def __init__(self, found: Sequence[tuple[Manager, Path]]) -> None:

@@ -413,7 +413,7 @@ class Objects:
     @staticmethod
     def _check_kind(served: Served, name: str, obj: Mapping[str, Any], options: WriteOptions) -> None:
         if options.direct:
-            return  # a test may use one object for several resources
+            return  # a test may reuse one dict for resources of different kinds
         kind = served.kind
         if not (served.resource.kind or served.built_in) and str(obj.get("kind")).capitalize() == kind:
             kind = obj["kind"]  # the fake guessed the kind from the plural, so accept the client's capitalization
