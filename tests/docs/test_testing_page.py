@@ -1,0 +1,43 @@
+"""The substitutes for a kubelet that docs/testing.md recommends."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from eviction import drain
+from informer.resources import NODES, PODS
+from informer.testing import FakeApiServer
+from informer.testing.eviction import FakeEvictions
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    """A server with one node, whose only pod has a finalizer."""
+    async with FakeApiServer([NODES, PODS]) as server:
+        FakeEvictions(server)
+        server.create(NODES, {"metadata": {"name": "node-1"}})
+        metadata = {"name": "db", "finalizers": ["example.test/kubelet"]}
+        server.create(PODS, {"metadata": metadata, "spec": {"nodeName": "node-1"}})
+        yield server
+
+
+async def test_a_slow_pod(server: FakeApiServer) -> None:
+    """When an evicted pod has a finalizer, it should stay Terminating and hold up a drain until that is removed."""
+    async with server.api_client() as api:
+        draining = asyncio.create_task(drain(api, "node-1", force=True))
+        await asyncio.sleep(60)
+        assert "deletionTimestamp" in server.get(PODS, "db")["metadata"]
+        assert not draining.done()
+        server.patch(PODS, "db", {"metadata": {"finalizers": None}})
+        assert (await draining).done
+
+
+async def test_a_failed_node(server: FakeApiServer) -> None:
+    """When the node of a pod with a finalizer is patched to be unreachable, it should report the pod as unconfirmed."""
+    server.patch(NODES, "node-1", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
+    async with server.api_client() as api:
+        result = await drain(api, "node-1", force=True, timeout=600)
+    assert result.nodes["node-1"].unconfirmed == ("default/db",)
