@@ -1,3 +1,26 @@
-"""Reads objects into the program's own classes, and says why one does not fit."""
+"""Read Kubernetes objects into the user's own classes (models), and write instances of those classes back.
+
+Once per model, when the informer is created:
+
+1. `classes` lists the attributes of each class in the same form for attrs, dataclasses, msgspec, TypedDict and the
+   classes of the Kubernetes clients.
+2. `hints` turns the type hint of each attribute into a *shape*, an object that reads and validates one JSON value.
+   The shapes are in `shapes`, `unions`, `class_shape` and `converters`. `leaves` declares the types that are parsed
+   from strings, such as `Duration`. A pydantic class is a single shape, because pydantic reads everything inside it
+   (`pydantic_models`).
+
+For each object, in `reader`:
+
+3. Try the generated `fast_path`, which decodes a valid object in one pass of msgspec.
+4. If that fails, let the shapes read the object value by value. They return the instance, or a `Problem` for every
+   invalid field. On the way, `keys` learns how objects spell their keys, which keeps the fast path up to date.
+
+For each write that contains an instance:
+
+5. The controller's encoder converts the instance to JSON (`encoded`, `pydantic_json`).
+6. `write_back` compares that JSON with the stored object, so that the request changes only what the caller changed.
+
+`decode_errors` serves informers that use `decode=` instead of a model: it finds the field that an exception is about.
+"""
 
 from __future__ import annotations

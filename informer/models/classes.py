@@ -1,4 +1,8 @@
-"""The attributes and the constructor of each kind of class: attrs, dataclass, Struct, TypedDict, or generated for a client."""
+"""Describe the attributes and the constructor of a class in one form, whichever library made the class.
+
+`describe` dispatches to one function per kind: attrs, dataclass, msgspec Struct, TypedDict, and the classes that are
+generated for the Kubernetes clients, such as `V1Pod`. To support another kind, add it to `is_class` and `describe`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,6 @@ import re
 import sys
 import typing
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
 from datetime import date, datetime
 from functools import partial
 from importlib import import_module
@@ -18,28 +21,31 @@ from typing import Any, Literal, Optional, TypeGuard
 import attrs
 import msgspec
 
+# The type names that occur in the `openapi_types` of a client's class, apart from the names of other classes.
 _GENERATED_TYPES = {
-    **{kind.__name__: kind for kind in (str, int, float, bool, date, datetime)},
+    **{scalar.__name__: scalar for scalar in (str, int, float, bool, date, datetime)},
     "object": Any,
-    "bytes": str,  # the clients keep the base64 text
+    "bytes": str,  # the clients keep the base64 string
     "bytearray": str,
 }
-_CONTAINERS = (list, tuple, set, frozenset, dict, sorted)  # as converters they ask for nothing
-_TAG = "tag of the union"  # an argument that no constructor has
+_CONTAINER_CONVERTERS = (list, tuple, set, frozenset, dict, sorted)
+_TAG_ARGUMENT = "tag of the union"  # not an identifier, so it cannot collide with a real argument
 
 
 @attrs.frozen(eq=False)
 class Attribute:
-    """One attribute as its class declares it.
+    """One attribute, as its class declares it.
 
     Attributes:
-        argument: Its name in the constructor.
-        key: Its name in JSON.
-        required: The constructor needs it.
-        owner: The class or base that has the hint.
-        loose: Any key that differs only by case and underscores is meant.
-        converter: One of attrs that does not say what it takes.
-        validate: Runs the converter and validator of this attribute alone, on all arguments.
+        name: The name of the attribute.
+        argument: The name of the constructor's argument. attrs drops a leading underscore, for example.
+        key: The JSON key.
+        hint: The resolved type of the constructor's argument.
+        required: The constructor has no default for it.
+        owner: The class or base class that has the annotation.
+        key_is_derived: The class names no key, so `key` is the name in camelCase and other spellings are accepted too.
+        converter: An attrs converter whose input type is unknown; see `converters`.
+        validate: Runs the attrs converter and validator of only this attribute, given all the constructor's arguments.
     """
 
     name: str
@@ -48,108 +54,95 @@ class Attribute:
     hint: Any
     required: bool
     owner: type = object
-    loose: bool = False
+    key_is_derived: bool = False
     converter: Callable[[Any], object] | None = None
     validate: Callable[[Mapping[str, Any]], object] | None = None
 
 
 @attrs.frozen
 class Description:
-    """A class as far as reading needs it. `generated`: it is a client's, so its keys are right."""
+    """The attributes of a class, and a function that creates an instance from them as keyword arguments."""
 
     attributes: Sequence[Attribute]
     construct: Callable[..., Any]
-    generated: bool = False
 
 
 def is_generated(cls: object) -> bool:
-    """True for a class of a Kubernetes client, such as `V1Pod`."""
+    """Return whether `cls` is a class of a Kubernetes client, such as `V1Pod`."""
     return isinstance(cls, type) and hasattr(cls, "openapi_types") and hasattr(cls, "attribute_map")
 
 
 def is_class(cls: object) -> TypeGuard[type]:
-    """True for a class that `describe` knows."""
+    """Return whether `describe` supports `cls`."""
     if not isinstance(cls, type):
         return False
     if issubclass(cls, msgspec.Struct):
-        return not cls.__struct_config__.array_like
+        return not cls.__struct_config__.array_like  # that is a JSON array, which msgspec decodes like a tuple
     return is_generated(cls) or attrs.has(cls) or dataclasses.is_dataclass(cls) or _is_typed_dict(cls)
 
 
-def describe(cls: type, names: Mapping[str, type]) -> Description:
-    """Describe a class. `names` are classes that its hints may name although their module does not have them.
+def describe(cls: type, local_classes: Mapping[str, type]) -> Description:
+    """Describe a class.
+
+    Args:
+        cls: A class for which `is_class` is true.
+        local_classes: Classes that its hints may name although they are not in its module.
 
     Raises:
-        TypeError: A hint cannot be resolved, or the constructor does not take the attributes.
+        TypeError: A hint cannot be resolved, or the constructor cannot be called with the attributes.
     """
     if is_generated(cls):
-        return _generated(cls)
+        return _describe_generated(cls)
     if issubclass(cls, msgspec.Struct):
-        return _struct(cls, names)
+        return _describe_struct(cls, local_classes)
     if _is_typed_dict(cls):
-        return _typed_dict(cls, names)
-    attributes = _of_attrs(cls, names) if attrs.has(cls) else _of_dataclass(cls, names)
-    try:
-        inspect.signature(cls).bind(**{one.argument: None for one in attributes})
+        return _describe_typed_dict(cls, local_classes)
+
+    list_attributes = _attrs_attributes if attrs.has(cls) else _dataclass_attributes
+    attributes = list_attributes(cls, local_classes)
+    try:  # fails for a required InitVar, or for a custom `__init__` with other arguments
+        inspect.signature(cls).bind(**{attribute.argument: None for attribute in attributes})
     except TypeError as error:
         raise TypeError(f"{cls.__name__} cannot be made of its attributes: {error}") from None
     return Description(attributes, cls)
 
 
 def camel(name: str) -> str:
-    """Return the usual key for the name of an attribute."""
+    """Convert an attribute name to the key that Kubernetes would normally use: `node_name` becomes `nodeName`."""
     first, *others = name.strip("_").split("_")
     return first + "".join(word[:1].upper() + word[1:] for word in others)
 
 
-def empty_defaults(instance: Any) -> set[str]:
-    """Return the attributes of a Struct, an attrs class or a dataclass that are None or empty, as they are by default."""
-    cls, defaults = type(instance), {}
-    if isinstance(instance, msgspec.Struct):
-        defaults = dict(zip(reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False))
-    elif attrs.has(cls):
-        defaults = {one.name: one.default for one in attrs.fields(cls)}
-    else:
-        for one in dataclasses.fields(cls):
-            defaults[one.name] = one.default if one.default_factory is dataclasses.MISSING else attrs.Factory(list)
-    return {name for name, default in defaults.items() if _is_empty_default(getattr(instance, name, None), default)}
+# ---------------------------------------------------------------------- type hints
 
 
-def _is_empty_default(value: Any, default: Any) -> bool:
-    is_made = hasattr(default, "factory") or getattr(default, "default_factory", None) is not None
-    if value is None:
-        return not is_made and getattr(default, "default", default) is None  # inside a pydantic.Field
-    return (
-        isinstance(value, str | int | Collection) and not value and (is_made or value == default or default in ((), []))
-    )
+def resolve(hint: Any, scope: Mapping[str, Any]) -> Any:
+    """Evaluate the quoted names in a hint."""
+    # `get_type_hints` is the only public way to do this in every supported Python, and it needs an annotated object.
+    holder = type("Holder", (), {"__annotations__": {"it": hint}})
+    return typing.get_type_hints(holder, {}, dict(scope), include_extras=True)["it"]
 
 
 def _annotations(cls: type) -> Mapping[str, Any]:
-    if sys.version_info >= (3, 14):  # where reading them evaluates them all
+    if sys.version_info >= (3, 14):  # by default, reading annotations evaluates all of them and may raise NameError
         import annotationlib  # noqa: PLC0415
 
         return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
     return inspect.get_annotations(cls)
 
 
-def resolve(hint: Any, scope: Mapping[str, Any]) -> Any:
-    """Return a hint with types in place of the names in it."""
-    holder = type("Holder", (), {"__annotations__": {"it": hint}})
-    return typing.get_type_hints(holder, {}, dict(scope), include_extras=True)["it"]
+def _hint_and_owner(cls: type, name: str, local_classes: Mapping[str, type]) -> tuple[Any, type]:
+    """Return the resolved hint of one attribute, and the class or base class that annotates it.
 
-
-def _hint(cls: type, name: str, names: Mapping[str, type]) -> tuple[Any, type]:
-    """Return the hint of one attribute and the class that has it. Hints of other attributes need not be resolvable."""
+    Hints are resolved one at a time, because the class's other annotations may name types that are imported only
+    under TYPE_CHECKING.
+    """
     for owner in cls.__mro__:
         try:
             annotations = _annotations(owner)
             if name in annotations:
-                inner = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
-                variables = {one.__name__: one for one in getattr(owner, "__type_params__", ())}
-                module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-                scope = {**names, **module, owner.__name__: owner, **inner, **variables}
-                return resolve(annotations[name], scope), owner
-        except Exception as error:  # noqa: BLE001 - a hint is any expression
+                return resolve(annotations[name], _scope(owner, local_classes)), owner
+        except Exception as error:  # noqa: BLE001 - a hint can be any expression
             raise TypeError(
                 f"the type of {cls.__name__}.{name} cannot be resolved: {error}."
                 " Define or import what it names at the top of the module, and not under TYPE_CHECKING"
@@ -157,111 +150,241 @@ def _hint(cls: type, name: str, names: Mapping[str, type]) -> tuple[Any, type]:
     return Any, cls
 
 
-def _named(name: str, argument: str, metadata: Mapping[Any, Any], *, required: bool) -> Callable[..., Attribute]:
+def _scope(cls: type, local_classes: Mapping[str, type]) -> dict[str, Any]:
+    """Return the names that the annotations of a class can use."""
+    module = getattr(sys.modules.get(cls.__module__), "__dict__", {})
+    nested_classes = {name: value for name, value in vars(cls).items() if isinstance(value, type)}
+    type_parameters = {parameter.__name__: parameter for parameter in getattr(cls, "__type_params__", ())}
+    return {**local_classes, **module, cls.__name__: cls, **nested_classes, **type_parameters}
+
+
+# ---------------------------------------------------------------------- dataclasses and attrs
+
+
+def _named_key(name: str, metadata: Mapping[Any, Any]) -> str | None:
+    """Return the key that `metadata={"json": ...}` names, if any."""
     key = metadata.get("json")
     if not isinstance(key, str | None):
         raise TypeError(f"metadata['json'] of the attribute {name} is the name of a key, not {key!r}")
-    return partial(Attribute, name, argument, key or camel(name), required=required, loose=not key)
+    return key
 
 
-def _of_dataclass(cls: Any, names: Mapping[str, type]) -> list[Attribute]:
+def _dataclass_attributes(cls: Any, local_classes: Mapping[str, type]) -> list[Attribute]:
     attributes = []
-    for one in dataclasses.fields(cls):
-        if one.init:
-            hint, owner = _hint(cls, one.name, names)
-            required = one.default is dataclasses.MISSING and one.default_factory is dataclasses.MISSING
-            required |= getattr(one.default, "is_required", bool)()  # a pydantic.Field
-            attributes.append(_named(one.name, one.name, one.metadata, required=required)(hint, owner=owner))
+    for field in dataclasses.fields(cls):
+        if not field.init:
+            continue
+        hint, owner = _hint_and_owner(cls, field.name, local_classes)
+        named_key = _named_key(field.name, field.metadata)
+        attribute = Attribute(
+            name=field.name,
+            argument=field.name,
+            key=named_key or camel(field.name),
+            hint=hint,
+            required=_is_required_in_dataclass(field),
+            owner=owner,
+            key_is_derived=not named_key,
+        )
+        attributes.append(attribute)
     return attributes
 
 
-def _of_attrs(cls: Any, names: Mapping[str, type]) -> list[Attribute]:
+def _is_required_in_dataclass(field: Any) -> bool:
+    if hasattr(field.default, "is_required"):  # in a pydantic dataclass, the default may be a `pydantic.Field(...)`
+        return bool(field.default.is_required())
+    return field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+
+
+def _attrs_attributes(cls: Any, local_classes: Mapping[str, type]) -> list[Attribute]:
     attributes = []
-    for one in attrs.fields(cls):
-        if one.init:
-            hint, owner = _hint(cls, one.name, names)
-            hint, converter = _takes(one.converter, one.type if hint is Any and isinstance(one.type, type) else hint)
-            named = _named(one.name, one.alias, one.metadata, required=one.default is attrs.NOTHING)
-            attributes.append(named(hint, owner=owner, converter=converter, validate=partial(_validate, one)))
+    for field in attrs.fields(cls):
+        if not field.init:
+            continue
+        hint, owner = _hint_and_owner(cls, field.name, local_classes)
+        if hint is Any and isinstance(field.type, type):
+            hint = field.type  # declared as `attrs.field(type=int)`, without an annotation
+        hint, converter = _converter_input(field.converter, hint)
+        named_key = _named_key(field.name, field.metadata)
+        attribute = Attribute(
+            name=field.name,
+            argument=field.alias,
+            key=named_key or camel(field.name),
+            hint=hint,
+            required=field.default is attrs.NOTHING,
+            owner=owner,
+            key_is_derived=not named_key,
+            converter=converter,
+            validate=partial(_validate_attrs_field, field),
+        )
+        attributes.append(attribute)
     return attributes
 
 
-def _takes(converter: Any, hint: Any) -> tuple[Any, Callable[[Any], object] | None]:
-    """Return the type that a converter declares for its argument. Else return the attribute's, and the converter to be asked."""
-    function = getattr(converter, "converter", converter)  # inside an attrs.Converter
-    with suppress(Exception):
-        declared = typing.get_type_hints(function)[next(iter(inspect.signature(function).parameters))]
-        return (str if {str, bytes} <= {*typing.get_args(declared)} and hint is bytes else declared), None
-    needs_more = getattr(converter, "takes_self", False) or getattr(converter, "takes_field", False)
-    return hint, None if needs_more or function in _CONTAINERS else function
+def _converter_input(converter: Any, hint: Any) -> tuple[Any, Callable[[Any], object] | None]:
+    """Return the type to read for an attribute, and its converter if the input has to be found by trying it."""
+    function = getattr(converter, "converter", converter)  # unwraps an `attrs.Converter`
+    try:
+        first_parameter = next(iter(inspect.signature(function).parameters))
+        annotated = typing.get_type_hints(function)[first_parameter]
+    except Exception:  # noqa: BLE001 - no converter, no signature, no annotation, or one that cannot be resolved
+        return hint, function if _should_be_tried(converter, function) else None
+    accepts_both = all(cls in typing.get_args(annotated) for cls in (str, bytes))
+    if hint is bytes and accepts_both:
+        return str, None  # a converter from `str | bytes` to bytes decodes the string itself
+    return annotated, None
 
 
-def _validate(attribute: Any, given: Mapping[str, Any]) -> None:
-    value = given[attribute.alias]
-    if callable(attribute.converter):
-        value = attribute.converter(value)
-    if attribute.validator is not None:
-        attribute.validator(SimpleNamespace(**given), attribute, value)
+def _should_be_tried(converter: Any, function: Any) -> bool:
+    if getattr(converter, "takes_self", False) or getattr(converter, "takes_field", False):
+        return False  # it cannot be called outside the constructor
+    return function not in _CONTAINER_CONVERTERS  # these change only the container, so the attribute's type applies
 
 
-def _struct(cls: type[msgspec.Struct], names: Mapping[str, type]) -> Description:
-    attributes, parameters = [], _required_of(cls)
+def _validate_attrs_field(field: Any, arguments: Mapping[str, Any]) -> None:
+    value = arguments[field.alias]
+    if callable(field.converter):
+        value = field.converter(value)
+    if field.validator is not None:
+        stand_in = SimpleNamespace(**arguments)  # the instance could not be created, but a validator may read from it
+        field.validator(stand_in, field, value)
+
+
+# ---------------------------------------------------------------------- msgspec
+
+
+def _describe_struct(cls: type[msgspec.Struct], local_classes: Mapping[str, type]) -> Description:
+    # `msgspec.structs.fields` is not used, because it resolves all hints at once and without `local_classes`.
+    defaults = _struct_defaults(cls)
+    attributes = []
     for name, key in zip(cls.__struct_fields__, cls.__struct_encode_fields__, strict=True):
-        hint, owner = _hint(cls, name, names)
-        attributes.append(Attribute(name, name, key, hint, name in parameters, owner))
+        hint, owner = _hint_and_owner(cls, name, local_classes)
+        required = defaults.get(name, msgspec.NODEFAULT) is msgspec.NODEFAULT
+        attributes.append(Attribute(name, name, key, hint, required, owner))
+
     config = cls.__struct_config__
     if config.tag_field is None:
         return Description(attributes, cls)
-    tag = Attribute(config.tag_field, _TAG, config.tag_field, Literal[config.tag], required=False)
-    return Description([*attributes, tag], lambda **given: cls(**{k: v for k, v in given.items() if k != _TAG}))
+
+    # The tag of a tagged Struct is validated like a Literal attribute, but the constructor does not take it.
+    def construct(**arguments: Any) -> msgspec.Struct:
+        arguments.pop(_TAG_ARGUMENT, None)
+        return cls(**arguments)
+
+    tag = Attribute(config.tag_field, _TAG_ARGUMENT, config.tag_field, Literal[config.tag], required=False)
+    return Description([*attributes, tag], construct)
 
 
-def _required_of(cls: type[msgspec.Struct]) -> set[str]:
-    # Not `msgspec.structs.fields`, which resolves all hints at once and in its own way.
-    fields, defaults = cls.__struct_fields__, cls.__struct_defaults__
-    padded = (*[msgspec.NODEFAULT] * (len(fields) - len(defaults)), *defaults)
-    return {name for name, default in zip(fields, padded, strict=True) if default is msgspec.NODEFAULT}
+def _struct_defaults(cls: type[msgspec.Struct]) -> dict[str, Any]:
+    """Return the defaults by attribute name. msgspec aligns them with the last fields, as Python does for functions."""
+    return dict(zip(reversed(cls.__struct_fields__), reversed(cls.__struct_defaults__), strict=False))
+
+
+# ---------------------------------------------------------------------- TypedDict
 
 
 def _is_typed_dict(cls: type) -> bool:
-    return issubclass(cls, dict) and hasattr(cls, "__required_keys__")  # also that of typing_extensions
+    # `typing.is_typeddict` does not recognize the TypedDict of typing_extensions.
+    return issubclass(cls, dict) and hasattr(cls, "__required_keys__")
 
 
-def _typed_dict(cls: Any, names: Mapping[str, type]) -> Description:
+def _describe_typed_dict(cls: Any, local_classes: Mapping[str, type]) -> Description:
     attributes = []
     for name in _annotations(cls):
-        hint, owner = _hint(cls, name, names)
-        qualifier = typing.get_origin(hint)  # which the class has not seen, if its hints are strings
-        required = qualifier is typing.Required or (
-            name in cls.__required_keys__ and qualifier is not typing.NotRequired
-        )
+        hint, owner = _hint_and_owner(cls, name, local_classes)
+        required = _is_required_in_typed_dict(hint, by_default=name in cls.__required_keys__)
         attributes.append(Attribute(name, name, name, hint, required, owner))
     return Description(attributes, dict)
 
 
-def _generated(cls: Any) -> Description:
-    """Any attribute may be None: the server leaves out some that the classes call required (kubernetes-client/python#1616)."""
+def _is_required_in_typed_dict(hint: Any, *, by_default: bool) -> bool:
+    """Look for `Required` or `NotRequired` in a hint. `__required_keys__` misses them if annotations are strings."""
+    origin = typing.get_origin(hint)
+    if origin is typing.Required:
+        return True
+    if origin is typing.NotRequired:
+        return False
+    return by_default
+
+
+# ---------------------------------------------------------------------- classes of the Kubernetes clients
+
+
+def _describe_generated(cls: Any) -> Description:
+    """Describe a client's class, with every attribute optional and the client's own validation turned off.
+
+    The API server omits some fields that these classes call required (kubernetes-client/python#1616).
+    """
     owner = next(base for base in cls.__mro__ if "openapi_types" in vars(base))
     is_pydantic = hasattr(cls, "model_construct")
-    attributes = [
-        Attribute(name, name, cls.attribute_map[name], _generated_hint(owner, name, text), required=is_pydantic)
-        for name, text in cls.openapi_types.items()
-    ]
+    attributes = []
+    for name, type_name in cls.openapi_types.items():
+        hint = _generated_hint(owner, name, type_name)
+        # `model_construct` leaves an attribute without a default unset. "Required" makes the reader pass None for it.
+        attributes.append(Attribute(name, name, cls.attribute_map[name], hint, required=is_pydantic))
     if is_pydantic:
-        return Description(attributes, cls.model_construct, generated=True)
-    # Not a `Configuration`: making one resets the levels of the client's loggers.
-    lenient = SimpleNamespace(client_side_validation=False)
-    return Description(attributes, partial(cls, local_vars_configuration=lenient), generated=True)
+        return Description(attributes, cls.model_construct)
+    # A real `Configuration` is avoided, because creating one resets the levels of the client's loggers.
+    configuration = SimpleNamespace(client_side_validation=False)
+    return Description(attributes, partial(cls, local_vars_configuration=configuration))
 
 
-def _generated_hint(owner: type, name: str, text: str) -> Any:
+def _generated_hint(owner: type, attribute: str, type_name: str) -> Any:
+    """Convert an entry of `openapi_types`, such as `list[V1Container]` or `dict(str, str)`, to an optional type."""
+    inner_hint = partial(_generated_hint, owner, attribute)
     hint: Any
-    if found := re.fullmatch(r"[Ll]ist\[(.*)\]|([Dd]ict)[\[(]str, (.*)[\])]|Optional\[(.*)\]", text):
-        inner = _generated_hint(owner, name, found[1] or found[3] or found[4])
-        hint = inner if found[4] else dict[str, inner] if found[2] else list[inner]  # type: ignore[valid-type]
-    elif (hint := _GENERATED_TYPES.get(text)) is None:
-        modules = (owner.__module__, owner.__module__.rpartition(".")[0] or owner.__module__)
-        hint = next(filter(None, (getattr(import_module(module), text, None) for module in modules)), None)
-        if hint is None:
-            raise TypeError(f"the type of {owner.__name__}.{name} cannot be resolved: {modules[1]} has no {text}")
-    return Optional[hint]  # noqa: UP045 - made at run time
+    if match := re.fullmatch(r"[Ll]ist\[(.*)\]", type_name):
+        hint = list[inner_hint(match[1])]  # type: ignore[misc]
+    elif match := re.fullmatch(r"[Dd]ict[\[(]str, (.*)[\])]", type_name):
+        hint = dict[str, inner_hint(match[1])]  # type: ignore[misc]
+    elif match := re.fullmatch(r"Optional\[(.*)\]", type_name):
+        hint = inner_hint(match[1])
+    elif type_name in _GENERATED_TYPES:
+        hint = _GENERATED_TYPES[type_name]
+    else:
+        hint = _generated_class(owner, attribute, type_name)
+    return Optional[hint]  # noqa: UP045 - built at run time
+
+
+def _generated_class(owner: type, attribute: str, class_name: str) -> Any:
+    """Find another class of the same client: in the module of `owner`, or else in that module's package."""
+    package = owner.__module__.rpartition(".")[0] or owner.__module__
+    for module in (owner.__module__, package):
+        if found := getattr(import_module(module), class_name, None):
+            return found
+    raise TypeError(f"the type of {owner.__name__}.{attribute} cannot be resolved: {package} has no {class_name}")
+
+
+# ---------------------------------------------------------------------- defaults, for writes
+
+
+def empty_defaults(instance: Any) -> set[str]:
+    """Return the attributes of a Struct, attrs or dataclass instance whose value is None or empty, like their default.
+
+    These classes do not record what the caller set, so this is the best sign that an attribute was left alone.
+    """
+    defaults = _defaults(type(instance))
+    return {name for name, default in defaults.items() if _is_empty_default(getattr(instance, name, None), default)}
+
+
+def _defaults(cls: Any) -> dict[str, Any]:
+    if issubclass(cls, msgspec.Struct):
+        return _struct_defaults(cls)
+    if attrs.has(cls):
+        return {field.name: field.default for field in attrs.fields(cls)}
+    return {
+        field.name: field.default if field.default_factory is dataclasses.MISSING else attrs.Factory(list)
+        for field in dataclasses.fields(cls)
+    }
+
+
+def _is_empty_default(value: Any, default: Any) -> bool:
+    # attrs and msgspec wrap a factory in an object with `factory`, and `pydantic.Field` has `default_factory`.
+    has_factory = hasattr(default, "factory") or getattr(default, "default_factory", None) is not None
+    if value is None:
+        plain_default = getattr(default, "default", default)  # unwraps a `pydantic.Field`
+        return not has_factory and plain_default is None
+    if not isinstance(value, str | int | Collection) or value:
+        return False
+    if has_factory:
+        return True  # the factory is not called, and is assumed to return an empty value
+    return value == default or default in ((), [])  # a converter may have turned the default `()` into `[]`

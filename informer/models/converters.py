@@ -1,4 +1,14 @@
-"""The attribute of an attrs class that has a converter: which value that converter is given."""
+"""The shape of an attrs attribute whose converter has no type hint on its argument.
+
+Such a converter may want either of two inputs. `converter=lambda time: time.astimezone(UTC)` wants a value of the
+attribute's type, but `converter=datetime.fromisoformat` wants the JSON string. `Converted.read` finds out by trying:
+
+1. If the attribute's type cannot be read from JSON, or the converter decodes base64 itself, pass the JSON value.
+2. Read the value as the attribute's type, and pass the result if the converter accepts it.
+3. Otherwise pass the JSON value if the converter accepts that, unless it would merely let an invalid value through.
+
+The constructor runs the converter again on the chosen input, so the results of these trials are discarded.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +24,17 @@ from attrs import define
 from informer.core.problems import Path, Problem
 from informer.models.shapes import Shape
 
+_RAISED = object()
+
 
 @define(eq=False)
 class Converted(Shape):
-    """A converter that does not say what it takes. `tuple` wants the attribute's type, and `int` what JSON has, so it is asked.
+    """An attribute with a converter whose input type is unknown.
 
     Attributes:
-        declared: The shape of the attribute's type; None if only the converter can make one.
-        has_bytes: That shape decodes base64, as the converter may want to. It then gets the text first.
+        declared: The shape of the attribute's type. None if only the converter can create that type.
+        converter: The user's function.
+        has_bytes: The attribute's type contains `bytes`, which `declared` would decode from base64.
     """
 
     declared: Shape | None
@@ -37,45 +50,62 @@ class Converted(Shape):
         return self.declared.empty if self.declared else b""
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
-        if self.declared is None or (self.has_bytes and _holds_bytes(self._result(json.loads(raw)))):
+        # The JSON is decoded afresh for each use, and `value` is copied, because a converter may mutate its input.
+        if self.declared is None or self._decodes_base64(raw):
             return json.loads(raw)
-        refused: list[Problem] = []
-        value = self.declared.read(raw, path, refused)
-        if not refused and self._result(copy(value)) is not _RAISED:
-            return value
-        result = self._result(json.loads(raw))
-        if result is not _RAISED and (not refused or _is_converted(raw, result)):
-            return json.loads(raw)
-        problems += refused
-        return value  # if there are none, the constructor raises the converter's error
 
-    def _result(self, value: object) -> object:
+        type_problems: list[Problem] = []
+        value = self.declared.read(raw, path, type_problems)
+        if type_problems:
+            if self._repairs(raw):
+                return json.loads(raw)
+            problems += type_problems
+            return None
+
+        if self._try(copy(value)) is not _RAISED:
+            return value
+        if self._try(json.loads(raw)) is not _RAISED:
+            return json.loads(raw)
+        return value  # the converter rejects both, so the constructor will raise its error
+
+    def _decodes_base64(self, raw: bytes) -> bool:
+        """Return whether the converter makes bytes from the JSON value. Decoding it beforehand would decode it twice."""
+        return self.has_bytes and _contains_bytes(self._try(json.loads(raw)))
+
+    def _repairs(self, raw: bytes) -> bool:
+        """Return whether the converter really converts a value that the attribute's type rejects, as `int` does "5"."""
+        result = self._try(json.loads(raw))
+        return result is not _RAISED and _differs(json.loads(raw), result)
+
+    def _try(self, value: object) -> object:
         try:
             return self.converter(value)
-        except Exception:  # noqa: BLE001 - the program's own code
+        except Exception:  # noqa: BLE001 - the user's converter may raise anything
             return _RAISED
 
 
-_RAISED = object()
-
-
-def _is_converted(raw: bytes, result: object) -> bool:
-    """False if the converter has only passed on a value, or the parts of one, that the attribute's type has refused."""
-    given = json.loads(raw)
-    with suppress(TypeError):
+def _differs(given: Any, result: object) -> bool:
+    """Return False if a converter only passed its input on, or moved the input's items into another container."""
+    with suppress(TypeError):  # the result has no JSON form, or the input is not iterable
         plain = msgspec.to_builtins(result)
-        if isinstance(plain, list | tuple):  # a `list` of a text has its letters
-            return plain == [given] or _texts(plain) != _texts(given)
+        if isinstance(plain, list | tuple):
+            if plain == [given]:
+                return True  # it wrapped a single value in a list
+            return _as_json(plain) != _as_json(given)  # `tuple("12")` only splits the string, so it repairs nothing
         if isinstance(plain, dict):
-            return _texts([plain]) != _texts([given])
+            return _as_json([plain]) != _as_json([given])
     return type(result) is not type(given) or result != given
 
 
-def _texts(values: Iterable[object]) -> set[str]:
+def _as_json(values: Iterable[object]) -> set[str]:
     return {json.dumps(value, sort_keys=True) for value in values}
 
 
-def _holds_bytes(value: object) -> bool:
-    if isinstance(value, str | bytes | bytearray) or not isinstance(value, Collection):
-        return isinstance(value, bytes | bytearray)
-    return any(map(_holds_bytes, value.values() if isinstance(value, Mapping) else value))
+def _contains_bytes(value: object) -> bool:
+    if isinstance(value, bytes | bytearray):
+        return True
+    if isinstance(value, Mapping):
+        return any(map(_contains_bytes, value.values()))
+    if isinstance(value, Collection) and not isinstance(value, str):
+        return any(map(_contains_bytes, value))
+    return False

@@ -1,16 +1,19 @@
-"""Finds the field that a decoder's exception is about, without importing any decoder.
+"""Find the field that an exception from the user's `decode=` function is about, without importing any decoder.
 
-msgspec ends its message with a path, pydantic has `errors()`, cattrs hangs notes onto groups of exceptions. A path counts
-only when it leads to something in the object: a caller may have decoded a part of it, and a fix command for the wrong field
-would do harm.
+Three decoders are recognized. pydantic has `errors()` (`_from_pydantic`), cattrs attaches notes to an exception group
+(`_from_cattrs`), and msgspec ends its message with a path (`_from_msgspec`).
+
+A path is used only if it exists in the object. The function may have decoded only a part of the object, and a fix
+command for the wrong field would do harm. Any other exception becomes one problem without a path.
 """
 
 from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 from attrs import evolve
@@ -20,23 +23,11 @@ from informer.core.problems import REFUSED_AS_A_WHOLE, JsonType, Path, Problem, 
 
 Decode: TypeAlias = Callable[[bytes], object]
 
-_MSGSPEC = re.compile(r"(?P<what>.*?)(?: - at `(?P<key>key` in `|key in )?(?P<path>\$.*)`)?", re.DOTALL)
-_MISSING = re.compile(r"Object missing required field `(.+)`")
-_EXPECTED = re.compile(r"Expected (.+?)(?:, got `(.+)`)?")
-_STEP = re.compile(r"\.([^.\[]+)|\[(\d+)\]|(\[\.\.\.\])")
-_LIBRARY = __name__.partition(".")[0]
-_BUG = 250  # characters of the text; with the place they stay within what a reason may have
-_THE_NAME = "its name is refused, not its value"
-_OPENINGS = {
-    "null": b"n",
-    "bool": b"tf",
-    "int": b"-0123456789",
-    "float": b"-0123456789",
-    "str": b'"',
-    "object": b"{",
-    "array": b"[",
-}
-# The JSON type behind the name of a type in a message of msgspec, or at the start of an error's `type` in pydantic.
+_OUR_PACKAGE = __name__.partition(".")[0]
+_MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
+_MISSING = "required and missing"
+
+# The JSON type for a type's name, as it appears in a message of msgspec or at the start of a pydantic error's `type`.
 _JSON_TYPES: Mapping[str, JsonType] = {
     **dict.fromkeys(
         ("str", "string", "bytes", "date", "datetime", "time", "duration", "decimal", "uuid", "url"), "string"
@@ -50,218 +41,313 @@ _JSON_TYPES: Mapping[str, JsonType] = {
 
 
 def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> list[Problem]:
-    """Return the problems that a decoder's exception names: at least one, without a path where it has none.
+    """Return the problems that a decoder's exception reports. There is always at least one.
 
     Args:
-        error: what the decoder raised.
-        raw: the object.
-        decode: the decoder, which is asked again with smaller maps when msgspec does not name the key of a bad value.
+        error: The exception that the decoder raised.
+        raw: The JSON of the object.
+        decode: The decoder. msgspec does not name the key of an invalid map value, so the decoder is called again with
+            shortened maps to find it.
     """
     if isinstance(error, RecursionError):
         return [Problem((), "", "nested too deeply to be decoded")]
     try:
-        found = list(_pydantic(error, raw) or _cattrs(error, raw, ()) or _msgspec(error, raw, decode))
-    except Exception:  # noqa: BLE001 - an exception that only looks like a decoder's must not hurt
+        found = _from_pydantic(error, raw) or _from_cattrs(error, raw, ()) or _from_msgspec(error, raw, decode)
+    except Exception:  # noqa: BLE001 - the exception only looked like a decoder's
         found = []
     if found:
         return found
-    refused = type(error).__module__.startswith("msgspec")  # about the object as a whole, and no bug
-    return [Problem((), "", describe(error) if refused else describe_bug(error))]
+    if _is_from_msgspec(error):
+        return [Problem((), "", describe(error))]  # it rejects the object as a whole, which is not a bug
+    return [Problem((), "", describe_bug(error))]
 
 
 def describe(error: BaseException) -> str:
-    """An exception in one phrase."""
+    """Return the type and message of an exception."""
     try:
-        text = str(error)
+        message = str(error)
     except Exception:  # noqa: BLE001 - any __str__ may raise
-        text = ""
-    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+        message = ""
+    return f"{type(error).__name__}: {message}" if message else type(error).__name__
 
 
 def describe_bug(error: BaseException) -> str:
-    """An exception that may be a bug of the program as well as a fault of the object, with the place it came from."""
-    text, place = describe(error), _place(error)
-    return f"{excerpt(text, _BUG)} (raised at {place})" if place else text
+    """Describe an exception that may be a bug in the user's code, including the file and line that raised it."""
+    location = _raised_at(error)
+    if not location:
+        return describe(error)
+    return f"{excerpt(describe(error), _MAX_BUG_CHARACTERS)} (raised at {location})"
 
 
-def describe_refusal(error: Exception) -> str:
-    """An exception of a model's constructor. A ValueError is a validator's verdict; another one may be a bug."""
-    if isinstance(error, ValueError) and error.args and isinstance(error.args[0], str):
-        return error.args[0] or describe(error)  # attrs adds the attribute and the value as further arguments
+def describe_rejection(error: Exception) -> str:
+    """Describe an exception from a model's constructor. A ValueError is a validator's verdict; others may be bugs."""
+    if isinstance(error, ValueError) and error.args:
+        message = error.args[0]  # not `str(error)`, because attrs adds the attribute and the value as more arguments
+        if isinstance(message, str):
+            return message or describe(error)
     return describe_bug(error)
 
 
-def _place(error: BaseException) -> str:
-    """File and line of the innermost frame that is not this library's; empty when there is none, as in compiled code."""
-    place, step = "", error.__traceback__
-    while step is not None:
-        if str(step.tb_frame.f_globals.get("__name__")).partition(".")[0] != _LIBRARY:
-            name = step.tb_frame.f_code.co_filename.replace("\\", "/").rpartition("/")[2]
-            place = f"{excerpt(name, 60)}:{step.tb_lineno}"
-        step = step.tb_next
-    return place
+def _raised_at(error: BaseException) -> str:
+    """Return `file:line` of the innermost frame outside this library. It is empty if compiled code raised the error."""
+    location = ""
+    traceback = error.__traceback__
+    while traceback is not None:
+        frame = traceback.tb_frame
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package != _OUR_PACKAGE:
+            file_name = frame.f_code.co_filename.replace("\\", "/").rpartition("/")[2]
+            location = f"{excerpt(file_name, 60)}:{traceback.tb_lineno}"
+        traceback = traceback.tb_next
+    return location
 
 
-def _msgspec(error: Exception, raw: bytes, decode: Decode | None) -> Iterator[Problem]:
-    if not type(error).__module__.startswith("msgspec"):
-        return
-    match = _MSGSPEC.fullmatch(str(error))
-    assert match is not None
-    what, where = match["what"], match["path"] or "$"
-    expectation = _EXPECTED.fullmatch(what)
-    got = expectation[2] if expectation else None
+def _invalid_value(
+    path: Path, value: bytes | None, reason: str, expected: str = "", type_names: Iterable[str] = ()
+) -> Problem:
+    """Return the problem for an invalid value, given the decoder's names for the types that it wants."""
+    problem = partial(Problem, path, _text(value), reason, expected)
+    types = tuple(_JSON_TYPES[name] for name in type_names if name in _JSON_TYPES)
+    if types:
+        return problem(expected_types=types)
+    # No type is named, so a validator has rejected a value whose type was right.
+    first_byte = (value or b"")[:1]
+    if first_byte == b'"':
+        return problem(expected_types=("string",))
+    if first_byte in {b"{", b"["}:
+        return problem(no_command=REFUSED_AS_A_WHOLE)  # replacing it would discard its valid parts
+    return problem()
 
-    def fails_alike(other: bytes) -> bool:
-        try:
-            decode(other)  # type: ignore[misc]  # only called with one
-        except Exception as again:  # noqa: BLE001 - any other error is an answer, too
-            return str(again) == str(error)
-        return False
 
-    path, exact = _concrete(raw, where, got or "", fails_alike if decode else None)
-    if path is None:
-        return
+def _text(raw: bytes | None) -> str:
+    return (raw or b"").decode("utf-8", "backslashreplace")
+
+
+# ---------------------------------------------------------------------- msgspec
+
+# For example: Expected `int`, got `str` - at `$.spec.limits[...].size`
+_MSGSPEC_MESSAGE = re.compile(r"(?P<reason>.*?)(?: - at `(?P<in_key>key` in `|key in )?(?P<path>\$.*)`)?", re.DOTALL)
+_MSGSPEC_MISSING = re.compile(r"Object missing required field `(?P<key>.+)`")
+_MSGSPEC_EXPECTED = re.compile(r"Expected (?P<wanted>.+?)(?:, got `(?P<got>.+)`)?")
+_MSGSPEC_STEP = re.compile(r"\.(?P<key>[^.\[]+)|\[(?P<index>\d+)\]|\[\.\.\.\]")
+# The bytes with which a JSON value can start, by msgspec's name for its type.
+_FIRST_BYTES = {
+    "null": b"n",
+    "bool": b"tf",
+    "int": b"-0123456789",
+    "float": b"-0123456789",
+    "str": b'"',
+    "object": b"{",
+    "array": b"[",
+}
+
+
+class _Located(NamedTuple):
+    """A path in the object. If it is not exact, it is the path of a map that has the invalid value somewhere in it."""
+
+    path: Path
+    is_exact: bool
+
+
+def _is_from_msgspec(error: Exception) -> bool:
+    return type(error).__module__.startswith("msgspec")
+
+
+def _from_msgspec(error: Exception, raw: bytes, decode: Decode | None) -> list[Problem]:
+    if not _is_from_msgspec(error):
+        return []
+    message = _MSGSPEC_MESSAGE.fullmatch(str(error))
+    assert message is not None
+    reason = message["reason"]
+    mismatch = _MSGSPEC_EXPECTED.fullmatch(reason)
+    wanted, got = mismatch.group("wanted", "got") if mismatch else ("", None)
+
+    fails_alike = partial(_fails_alike, decode, error) if decode else None
+    located = _resolve_path(raw, message["path"] or "$", got, fails_alike)
+    if located is None:
+        return []
+    path = located.path
     value = fields.value_at(raw, path)
-    if match["key"] or not exact:
-        if path:
-            yield Problem(
-                path, _text(value), what, no_command="a key in it is refused" if exact else REFUSED_AS_A_WHOLE
-            )
-    elif missing := _MISSING.fullmatch(what):
-        yield Problem((*path, missing[1]), "", "required and missing")
-    elif path and "unknown field" not in what:
-        expected = expectation[1].replace("`", "") if expectation else ""
-        names = re.findall(r"\w+", expectation[1].split("`")[1]) if expectation and "`" in expectation[1] else []
-        yield _refused(path, value, what, expected, names)
+
+    if message["in_key"] or not located.is_exact:
+        no_command = "a key in it is refused" if located.is_exact else REFUSED_AS_A_WHOLE
+        return [Problem(path, _text(value), reason, no_command=no_command)] if path else []
+    if missing := _MSGSPEC_MISSING.fullmatch(reason):
+        return [Problem((*path, missing["key"]), "", _MISSING)]
+    if not path or "unknown field" in reason:
+        return []  # no new value at this path would fix the object
+    # In "`int | null` >= 1", only the part in backticks names types.
+    type_names = re.findall(r"\w+", wanted.split("`")[1]) if "`" in wanted else []
+    return [_invalid_value(path, value, reason, wanted.replace("`", ""), type_names)]
 
 
-def _refused(path: Path, value: bytes | None, reason: str, expected: str = "", names: Iterable[str] = ()) -> Problem:
-    """The problem of a value, given the decoder's names of the types that it wants.
-
-    Without any, a validator has refused it. Then a text is to stay one, and of an object or a list most values are good.
-    """
-    types = tuple(_JSON_TYPES[name] for name in names if name in _JSON_TYPES)
-    opening = b"" if types else (value or b"")[:1]
-    return Problem(
-        path,
-        _text(value),
-        reason,
-        expected,
-        expected_types=("string",) if opening == b'"' else types,
-        no_command=REFUSED_AS_A_WHOLE if opening in {b"{", b"["} else "",
-    )
+def _fails_alike(decode: Decode, error: Exception, raw: bytes) -> bool:
+    """Return whether decoding other JSON raises the same error."""
+    try:
+        decode(raw)
+    except Exception as again:  # noqa: BLE001 - a different error only means "no"
+        return str(again) == str(error)
+    return False
 
 
-def _concrete(
-    raw: bytes, where: str, got: str, fails_alike: Callable[[bytes], bool] | None
-) -> tuple[Path | None, bool]:
-    """The path in the object that msgspec has meant, which writes `[...]` for any value of a map, and True.
+def _resolve_path(
+    raw: bytes, msgspec_path: str, got: str | None, fails_alike: Callable[[bytes], bool] | None
+) -> _Located | None:
+    """Find the position that msgspec's path refers to. That path has `[...]` in place of the key of a map.
 
-    Where that cannot be told, the path of the map and False.
+    Args:
+        raw: The JSON of the object.
+        msgspec_path: For example, `$.spec.limits[...].size`.
+        got: msgspec's name for the type of the invalid value, if the message has one.
+        fails_alike: If given, the key is found by bisection. Otherwise every key of the map is a candidate.
     """
     candidates: list[Path] = [()]
-    certain: Path | None = None
-    position = 1
-    while position < len(where):
-        step = _STEP.match(where, position)
+    outermost_map: Path | None = None
+    position = 1  # after the `$`
+    while position < len(msgspec_path):
+        step = _MSGSPEC_STEP.match(msgspec_path, position)
         if step is None:
-            return None, False
+            return None
         position = step.end()
-        name, index, wildcard = step.groups()
-        if wildcard:
-            certain = candidates[0] if certain is None and len(candidates) == 1 else certain
-            if fails_alike and candidates:
-                raw = _ending_in_bad(raw, candidates[0], fails_alike)
-                candidates = [(*candidates[0], key) for key in [*_members(raw, candidates[0])][-1:]]
-            else:
-                candidates = [(*path, key) for path in candidates for key in _members(raw, path)]
+
+        if step["key"] or step["index"]:
+            part = step["key"] or int(step["index"])
+            extended = [(*path, part) for path in candidates]
+            candidates = [path for path in extended if fields.value_at(raw, path) is not None]
+            continue
+        if not candidates:
+            break
+        if outermost_map is None:
+            outermost_map = candidates[0]  # before the first `[...]` there is only one candidate
+        if fails_alike:
+            (map_path,) = candidates
+            raw = _truncate_after_invalid_entry(raw, map_path, fails_alike)
+            last_key = [*_map_entries(raw, map_path)][-1:]
+            candidates = [(*map_path, key) for key in last_key]
         else:
-            part = int(index) if index else name
-            candidates = [(*path, part) for path in candidates if fields.value_at(raw, (*path, part)) is not None]
-    if len(candidates) > 1 and got in _OPENINGS:
-        values = {path: fields.value_at(raw, path) or b"" for path in candidates}
-        alike = [path for path, value in values.items() if value[:1] in _OPENINGS[got] and value]
-        candidates = alike if len(alike) == 1 else candidates
-    return (candidates[0], True) if len(candidates) == 1 else (certain, False)
+            candidates = [(*path, key) for path in candidates for key in _map_entries(raw, path)]
+
+    if len(candidates) > 1 and got in _FIRST_BYTES:
+        candidates = [path for path in candidates if _starts_with_any(fields.value_at(raw, path), _FIRST_BYTES[got])]
+    if len(candidates) == 1:
+        return _Located(candidates[0], is_exact=True)
+    return None if outermost_map is None else _Located(outermost_map, is_exact=False)
 
 
-def _members(raw: bytes, path: Path) -> Mapping[str, bytes]:
+def _starts_with_any(value: bytes | None, first_bytes: bytes) -> bool:
+    return bool(value and value[0] in first_bytes)
+
+
+def _map_entries(raw: bytes, path: Path) -> Mapping[str, bytes]:
     value = fields.value_at(raw, path) or b""
     return fields.object_members(value) if value.startswith(b"{") else {}
 
 
-def _ending_in_bad(raw: bytes, path: Path, fails_alike: Callable[[bytes], bool]) -> bytes:
-    """The object with a map cut off behind its bad value: msgspec stops at that, so it ends the shortest start that fails."""
-    members = [(key, msgspec.Raw(member)) for key, member in _members(raw, path).items()]
+def _truncate_after_invalid_entry(raw: bytes, path: Path, fails_alike: Callable[[bytes], bool]) -> bytes:
+    """Return the object with the map at `path` shortened, so that its last entry is the invalid one.
 
-    def start(count: int) -> bytes:
-        return fields.replaced(raw, path, msgspec.json.encode(dict(members[:count])))
+    msgspec stops at the first invalid entry, so that entry ends the shortest prefix that still fails in the same way.
+    """
+    entries = [(key, msgspec.Raw(value)) for key, value in _map_entries(raw, path).items()]
 
-    return start(bisect_left(range(len(members)), True, key=lambda count: fails_alike(start(count))))
+    def with_prefix(length: int) -> bytes:
+        return fields.replaced(raw, path, msgspec.json.encode(dict(entries[:length])))
+
+    return with_prefix(bisect_left(range(len(entries)), True, key=lambda length: fails_alike(with_prefix(length))))
 
 
-def _pydantic(error: Exception, raw: bytes) -> list[Problem]:
+# ---------------------------------------------------------------------- pydantic
+
+
+def _from_pydantic(error: Exception, raw: bytes) -> list[Problem]:
     errors = getattr(error, "errors", None)
     if not callable(errors):
         return []
-    problems = [_pydantic_problem(detail, raw) for detail in errors()]
-    # Each branch of a union has an error of its own, and a value of any of them is right.
+    problems = [_pydantic_problem(details, raw) for details in errors()]
+    # Each branch of a union reports its own error, and a value of any branch's type would fix the field.
     types: dict[Path, list[JsonType]] = {}
     for problem in problems:
         types.setdefault(problem.path, []).extend(problem.expected_types or ("string", "number"))
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 
-def _pydantic_problem(detail: Any, raw: bytes) -> Problem:
-    reason, kind = str(detail["msg"]), str(detail.get("type"))
-    *parents, last = detail["loc"] or [""]
+def _pydantic_problem(details: Any, raw: bytes) -> Problem:
+    reason = str(details["msg"])
+    kind = str(details.get("type"))
+    location = details["loc"]
+    *parents, last = location or [""]
     if kind == "missing":
-        holder = fields.value_at(raw, parents)
-        if holder is not None and holder.startswith(b"{"):
-            return Problem((*parents, last), "", "required and missing")
+        parent = fields.value_at(raw, parents) or b""
+        if parent.startswith(b"{"):
+            return Problem((*parents, last), "", _MISSING)
+
+    path, value = _existing_prefix(raw, location)
+    if path and (last == "[key]" or kind == "extra_forbidden"):
+        return Problem(path, _text(value), reason, no_command="its name is refused, not its value")
+    if not _is_about_value(details, path, value):
+        return Problem((), "", f"{'.'.join(map(str, location))}: {reason}")
+
+    if kind in {"too_short", "too_long"}:
+        type_name = "list" if value.startswith(b"[") else "dict"
+    else:
+        type_name = kind.partition("_")[0]  # for example, `int_parsing`
+    return _invalid_value(path, value, reason, type_names=[type_name])
+
+
+def _existing_prefix(raw: bytes, location: Iterable[Any]) -> tuple[Path, bytes]:
+    """Follow pydantic's location as far as it exists in the object. Return that path and its value."""
     path: Path = ()
     value = raw
-    for part in detail["loc"]:
+    for part in location:
         inner = fields.value_at(value, (part,)) if type(part) in {int, str} else None
         if inner is None:
             break
-        path, value = (*path, part), inner
-    if path and (last == "[key]" or kind == "extra_forbidden"):
-        return Problem(path, _text(value), reason, no_command=_THE_NAME)
-    # What follows the refused value itself names a branch of a union; after anything else the path is not one of this object.
-    rest = len(path) < len(detail["loc"]) and value.startswith((b"{", b"["))
-    if not path or (rest and (kind == "missing" or detail.get("input") != raw_json.decode_json(value))):
-        return Problem((), "", f"{'.'.join(str(part) for part in detail['loc'])}: {reason}")
-    sized = ["list" if value.startswith(b"[") else "dict"] if kind in {"too_short", "too_long"} else []
-    return _refused(path, value, reason, names=sized or kind.split("_")[:1])
+        path = (*path, part)
+        value = inner
+    return path, value
 
 
-def _cattrs(error: BaseException, raw: bytes, path: Path) -> list[Problem]:
+def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
+    """Return whether an error rejects `value`, which is at the existing prefix of the error's location."""
+    if not path:
+        return False
+    if len(path) == len(details["loc"]):
+        return True
+    if not value.startswith((b"{", b"[")):
+        return True  # nothing is inside a scalar, so the remaining steps name a branch of a union
+    # The remaining steps may also lead to something inside the value. They name a branch if the value itself was the input.
+    return bool(details.get("type") != "missing" and details.get("input") == raw_json.decode_json(value))
+
+
+# ---------------------------------------------------------------------- cattrs
+
+
+def _from_cattrs(error: BaseException, raw: bytes, path: Path) -> list[Problem]:
+    """Return the problems in an exception group. cattrs nests one group per class or collection."""
     if not isinstance(error, BaseExceptionGroup):
         return []
     found = []
     for inner in error.exceptions:
-        below = path
-        for note in getattr(inner, "__notes__", ()):
-            below = _below(note, raw, below)
+        notes = getattr(inner, "__notes__", ())
+        inner_path = path
+        for note in notes:
+            inner_path = _extend_by_note(note, raw, inner_path)
         if isinstance(inner, BaseExceptionGroup):
-            found += _cattrs(inner, raw, below)
-        else:
-            value = fields.value_at(raw, below) if below != path else None
-            names = [getattr(getattr(note, "type", None), "__name__", "") for note in getattr(inner, "__notes__", ())]
-            found.append(_refused(below if value is not None else (), value, describe(inner), names=names[-1:]))
+            found += _from_cattrs(inner, raw, inner_path)
+            continue
+        value = fields.value_at(raw, inner_path) if inner_path != path else None
+        type_names = [getattr(getattr(note, "type", None), "__name__", "") for note in notes[-1:]]
+        found.append(_invalid_value(() if value is None else inner_path, value, describe(inner), type_names=type_names))
     return found
 
 
-def _below(note: object, raw: bytes, path: Path) -> Path:
-    """The path that a note of cattrs adds: `index` of a list or map, or `name` of an attribute."""
-    part = getattr(note, "index", None)
-    if type(part) not in {int, str}:
+def _extend_by_note(note: object, raw: bytes, path: Path) -> Path:
+    """Append the step that a note of cattrs names: the `index` in a list or map, or the `name` of an attribute."""
+    part: Any = getattr(note, "index", None)
+    if type(part) not in {int, str}:  # a note is a str, so without that attribute this is the method `str.index`
         part = getattr(note, "name", None)
+    if type(part) not in {int, str}:
+        return path
     if type(part) is str and fields.value_at(raw, (*path, part)) is None:
-        part = re.sub(r"_([a-z])", lambda letter: letter[1].upper(), part)  # Python's spelling of a Kubernetes field
-    return (*path, part) if type(part) in {int, str} else path  # type: ignore[arg-type]  # just tested
-
-
-def _text(raw: bytes | None) -> str:
-    return (raw or b"").decode("utf-8", "backslashreplace")
+        part = re.sub(r"_([a-z])", lambda letter: letter[1].upper(), part)  # the object has the name in camelCase
+    return (*path, part)

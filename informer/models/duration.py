@@ -1,4 +1,4 @@
-"""`Duration`: a `timedelta` in Go's spelling."""
+"""`Duration`: a `timedelta` that is parsed and formatted like Go's `time.Duration`."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self, overload
 
+from informer.checks import field_checks
 from informer.checks.formats import DurationError, parse_duration
-from informer.models.pydantic_types import text_schema
+from informer.models.leaves import leaf_type
 
 _MICROSECOND = timedelta(microseconds=1)
 
 
-def _keeps_type(operation: Callable[..., object]) -> Callable[..., object]:
+def _returning_duration(operation: Callable[..., object]) -> Callable[..., object]:
+    """Wrap an operator of `timedelta`, which would return a plain `timedelta` even for a subclass."""
+
     def method(*operands: object) -> object:
         result = operation(*operands)
         return Duration.of(result) if isinstance(result, timedelta) else result
@@ -20,15 +23,20 @@ def _keeps_type(operation: Callable[..., object]) -> Callable[..., object]:
     return method
 
 
+@leaf_type(field_checks.duration("value"))
 class Duration(timedelta):
-    """A `timedelta` that is read and written as Go does: `10m`, `1h30m0s`. Arithmetic returns a `Duration`.
+    """A `timedelta` that is read and written in Go's duration format, such as `10m` or `1h30m0s`.
 
-    Like any `timedelta` it counts microseconds, so `1500ns` is read as `1µs`.
+    Use it in a model for a field that is a `metav1.Duration` in Go. The constructor takes the arguments of `timedelta`,
+    as in `Duration(minutes=10)`, and `Duration.parse` takes a string. `str()` returns Go's format, and arithmetic that
+    would return a `timedelta` returns a `Duration`.
+
+    Like every `timedelta`, it has a resolution of one microsecond, so `1500ns` is read as `1µs`.
     """
 
     __slots__ = ()
 
-    if not TYPE_CHECKING:  # the arguments are those of a timedelta
+    if not TYPE_CHECKING:  # hidden, so that type checkers keep the signature of timedelta
 
         def __new__(cls, *parts: Any, **named: Any) -> Self:  # noqa: D102
             if parts and isinstance(parts[0], str):
@@ -37,39 +45,43 @@ class Duration(timedelta):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read a text such as `1h30m`.
+        """Parse a duration in Go's format.
+
+        Args:
+            text: A string such as `1h30m` or `-1.5s`. The units are `h`, `m`, `s`, `ms`, `us` (or `µs`) and `ns`.
+
+        Returns:
+            The duration, truncated to whole microseconds.
 
         Raises:
-            ValueError: Go's `time.ParseDuration` refuses it.
+            ValueError: Go's `time.ParseDuration` would reject the string, as it does `1d` and `10`.
         """
         try:
-            nanoseconds = parse_duration(str.__str__(text))  # a TypeError for a number
+            nanoseconds = parse_duration(str.__str__(text))  # `str.__str__` raises TypeError for a number
         except DurationError as error:
             raise ValueError(f"not a duration: {error}") from None
-        return cls(microseconds=nanoseconds // 1000 if nanoseconds >= 0 else -(-nanoseconds // 1000))
+        microseconds = abs(nanoseconds) // 1000  # truncates toward zero, as Go does
+        return cls(microseconds=-microseconds if nanoseconds < 0 else microseconds)
 
     @classmethod
     def of(cls, value: timedelta) -> Self:
-        """Return a `timedelta` as a `Duration`."""
+        """Convert a `timedelta` to a `Duration`, so that it is written in Go's format.
+
+        Args:
+            value: Any `timedelta`.
+
+        Returns:
+            A `Duration` of the same length.
+        """
         return cls(value.days, value.seconds, value.microseconds)
 
     def __str__(self) -> str:
-        total = self // _MICROSECOND
-        sign, total = "-" if total < 0 else "", abs(total)
-        if 0 < total < 1000:
-            return f"{sign}{total}\u00b5s"
-        if 0 < total < 1_000_000:
-            return f"{sign}{_decimal(total, 3)}ms"
-        minutes, rest = divmod(total, 60_000_000)
-        hours = f"{minutes // 60}h" if minutes >= 60 else ""
-        return f"{sign}{hours}{f'{minutes % 60}m' if minutes else ''}{_decimal(rest, 6)}s"
+        microseconds = self // _MICROSECOND
+        sign = "-" if microseconds < 0 else ""
+        return sign + _format(abs(microseconds))
 
     def __repr__(self) -> str:
         return f"Duration.parse({str(self)!r})"
-
-    @classmethod
-    def __get_pydantic_core_schema__(cls, _source: object, _handler: object) -> Any:
-        return text_schema(cls, cls._from_python)
 
     @classmethod
     def _from_python(cls, value: object) -> Self:
@@ -82,7 +94,7 @@ class Duration(timedelta):
     def __divmod__(self, other: timedelta, /) -> tuple[int, Duration]:
         return self // other, self % other
 
-    if TYPE_CHECKING:
+    if TYPE_CHECKING:  # the operators themselves are installed by the loop after the class
 
         def __add__(self, other: timedelta, /) -> Duration: ...
         def __radd__(self, other: timedelta, /) -> Duration: ...
@@ -107,9 +119,28 @@ class Duration(timedelta):
 
 
 for _name in ("add", "radd", "sub", "rsub", "mul", "rmul", "mod", "rmod", "neg", "pos", "abs", "truediv", "floordiv"):
-    setattr(Duration, f"__{_name}__", _keeps_type(getattr(timedelta, f"__{_name}__")))
+    setattr(Duration, f"__{_name}__", _returning_duration(getattr(timedelta, f"__{_name}__")))
+
+
+def _format(microseconds: int) -> str:
+    """Format a length as Go's `Duration.String` does: leading zero units are omitted, but trailing ones are not."""
+    if microseconds == 0:
+        return "0s"
+    if microseconds < 1000:
+        return f"{microseconds}\u00b5s"
+    if microseconds < 1_000_000:
+        return f"{_decimal(microseconds, 3)}ms"
+    total_minutes, rest = divmod(microseconds, 60_000_000)
+    hours, minutes = divmod(total_minutes, 60)
+    seconds = _decimal(rest, 6)
+    if hours:
+        return f"{hours}h{minutes}m{seconds}s"
+    if minutes:
+        return f"{minutes}m{seconds}s"
+    return f"{seconds}s"
 
 
 def _decimal(value: int, places: int) -> str:
+    """Format `value / 10**places` without trailing zeros."""
     whole, fraction = divmod(value, 10**places)
     return f"{whole}.{fraction:0{places}}".rstrip("0").rstrip(".")

@@ -1,4 +1,4 @@
-"""What a type hint asks of JSON: as types for a fix command, and in words."""
+"""Describe the values that a type hint accepts: in words for error messages, and as JSON types for fix commands."""
 
 from __future__ import annotations
 
@@ -10,68 +10,80 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 from msgspec import Struct
 
-from informer.checks import field_checks
-from informer.core.problems import JsonType, Path, Problem
-from informer.models.duration import Duration
-from informer.models.quantity import Quantity
+from informer.core.problems import A_TIME, JsonType, Path, Problem
+from informer.models import leaves
 
 
 class Expected(NamedTuple):
-    """The values that would be right. Both are empty if that is not known."""
+    """The valid values at one position of an object.
+
+    Attributes:
+        types: Their JSON types. Empty if the types are not known.
+        words: A phrase such as "an integer". Empty if nothing is known.
+    """
 
     types: tuple[JsonType, ...]
     words: str
 
     def problem(self, raw: bytes, path: Path, reason: str) -> Problem:
-        """Return the problem of another value; `raw` is empty if there is none."""
+        """Return the problem for the invalid JSON value `raw`, which is empty if the field is missing."""
         value = raw.decode("utf-8", "backslashreplace")
         return Problem(path, value, reason, self.words, expected_is_constant=True, expected_types=self.types)
 
 
+UNSPECIFIED = Expected((), "")
 OBJECT = Expected(("object",), "an object")
 LIST = Expected(("array",), "a list")
 MISSING = "required and missing"
-CHECKS = {
-    Duration: field_checks.duration("value"),
-    Quantity: field_checks.quantity("value"),
-    datetime: field_checks.timestamp("value"),
-}
+
 _SCALARS: Mapping[object, Expected] = {
     str: Expected(("string",), "a string"),
     int: Expected(("integer",), "an integer"),
     float: Expected(("number",), "a number"),
     bool: Expected(("boolean",), "true or false"),
-    **{hint: Expected(check.expected_types, check.expected) for hint, check in CHECKS.items()},
+    datetime: Expected(("string",), A_TIME),
 }
 
 
+def object_problem(raw: bytes, path: Path, reason: str) -> Problem:
+    """Return the problem for a JSON object that is invalid as a whole. The root object is too large to be quoted."""
+    return OBJECT.problem(raw if path else b"", path, reason)
+
+
 def of_hint(hint: Any) -> Expected:
-    """Return what a hint expects that is no union and no model."""
+    """Describe a type hint that is neither a union nor a model class."""
     origin = get_origin(hint) or hint
     if origin is Literal:
         return _one_of(get_args(hint))
     if not isinstance(origin, type) or origin in {Any, object}:
-        return Expected((), "")
+        return UNSPECIFIED
+    if leaf := leaves.find(origin):
+        return Expected(leaf.check.expected_types, leaf.check.expected)
     if issubclass(origin, enum.Enum):
-        return _one_of([one.value for one in origin])
+        return _one_of([member.value for member in origin])
     if origin in _SCALARS:
         return _SCALARS[origin]
     if issubclass(origin, Struct) and not origin.__struct_config__.array_like:
         return OBJECT
+    if issubclass(origin, Mapping):
+        return OBJECT
     if issubclass(origin, Collection) and not issubclass(origin, str | bytes | bytearray):
-        return OBJECT if issubclass(origin, Mapping) else LIST
+        return LIST
     return Expected((), f"a value of type {origin.__name__}")
 
 
 def any_of(branches: Iterable[Expected]) -> Expected:
-    """Return what a union expects."""
-    different = [*dict.fromkeys(branches)]
-    types = dict.fromkeys(kind for one in different for kind in one.types)
-    known = all(one.types for one in different)
-    return Expected((*types,) if known else (), " or ".join(one.words for one in different if one.words))
+    """Describe a union. Its JSON types are known only if those of every branch are."""
+    distinct = [*dict.fromkeys(branches)]
+    words = " or ".join(branch.words for branch in distinct if branch.words)
+    if not all(branch.types for branch in distinct):
+        return Expected((), words)
+    types = dict.fromkeys(json_type for branch in distinct for json_type in branch.types)
+    return Expected((*types,), words)
 
 
 def _one_of(values: Collection[object]) -> Expected:
+    """Describe the values of a `Literal` or an enum."""
     types = any_of(of_hint(type(value)) for value in values if value is not None).types
     listed = ", ".join(value if isinstance(value, str) else json.dumps(value, default=str) for value in values)
     return Expected(types, f"one of {listed}" if len(values) > 1 else listed)

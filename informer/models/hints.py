@@ -1,4 +1,14 @@
-"""Makes the shape of a type hint, or says why no object could be read into it."""
+"""Build the shape for a type hint, or raise a TypeError that says why no object could be read into it.
+
+`ShapeBuilder._of` looks at the outermost part of a hint and recurses:
+
+1. Wrappers are removed: type variables and qualifiers (`unwrap`), aliases (`_alias`), and `Annotated`, whose
+   `msgspec.Meta` constraints are passed down.
+2. A union, a leaf type, a class, a map or a list gets the shape of that kind.
+3. Everything else is left to msgspec (`_plain`): scalars, enums, literals and fixed tuples.
+
+Classes and aliases may contain themselves, so each is registered before its contents are visited.
+"""
 
 from __future__ import annotations
 
@@ -7,265 +17,333 @@ import sys
 import types
 import typing
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, TypeAlias, Union, get_args, get_origin
 
 import msgspec
-from attrs import Factory, define, evolve
+from attrs import Factory, define, evolve, frozen
 
-from informer.codec.raw_json import decode_json
-from informer.models import classes
+from informer.models import classes, leaves
+from informer.models.class_shape import ClassShape
 from informer.models.classes import Attribute
 from informer.models.converters import Converted
 from informer.models.duration import Duration
-from informer.models.expected import CHECKS, LIST, OBJECT, Expected, any_of, of_hint
-from informer.models.pydantic_models import Pydantic, is_pydantic, keeps_own_rules, warn_of_timedelta
-from informer.models.quantity import Quantity
-from informer.models.shapes import (
-    Choice,
-    Class,
-    Collection,
-    Deferred,
-    Member,
-    Nullable,
-    Parsed,
-    Plain,
-    Shape,
-    Tagged,
-)
+from informer.models.expected import LIST, OBJECT, UNSPECIFIED, any_of, of_hint
+from informer.models.keys import Field, KeyMatcher
+from informer.models.pydantic_models import PydanticShape, is_handled_by_pydantic, is_pydantic
+from informer.models.shapes import Collection, Deferred, Leaf, Nullable, Plain, Shape, without_null
+from informer.models.spelling import warn_of_timedelta
+from informer.models.type_variables import Bindings, bindings_by_class, type_arguments, unwrap
+from informer.models.unions import TaggedUnion, UntaggedUnion
 
-_LISTS: Mapping[object, type] = {
-    **dict.fromkeys(
-        (list, collections.abc.Sequence, collections.abc.MutableSequence, collections.abc.Collection), list
-    ),
-    **dict.fromkeys((set, collections.abc.Set, collections.abc.MutableSet), set),
+_Constraints: TypeAlias = tuple[msgspec.Meta, ...]
+
+# The container that is created for each collection hint.
+_ARRAYS: Mapping[object, type] = {
+    list: list,
+    collections.abc.Collection: list,
     collections.abc.Iterable: list,
+    collections.abc.MutableSequence: list,
+    collections.abc.Sequence: list,
+    set: set,
+    collections.abc.MutableSet: set,
+    collections.abc.Set: set,
     collections.deque: collections.deque,
-    tuple: tuple,
     frozenset: frozenset,
+    tuple: tuple,
 }
 _MAPS: Mapping[object, type] = {
-    **dict.fromkeys((dict, collections.abc.Mapping, collections.abc.MutableMapping), dict),
+    dict: dict,
+    collections.abc.Mapping: dict,
+    collections.abc.MutableMapping: dict,
     collections.OrderedDict: collections.OrderedDict,
 }
-_QUALIFIERS = {"Final", "Required", "NotRequired", "ReadOnly"}  # by name, since typing_extensions has its own
-_DEEPEST_ALIAS = 50
-_DURATION = Parsed(of_hint(Duration), CHECKS[Duration].rule, lambda raw: Duration.parse(decode_json(raw)))
-_QUANTITY = Parsed(of_hint(Quantity), CHECKS[Quantity].rule, lambda raw: Quantity.parse(raw.strip(b'"').decode()))
+_MAX_ALIAS_DEPTH = 50
 
 
-@define(frozen=True)
-class _Place:
-    """The attribute that has a hint.
+@frozen
+class _Site:
+    """Where a hint was written.
 
     Attributes:
-        name: For messages.
-        variables: What the type variables and `Self` stand for.
-        in_struct: msgspec's rules hold.
-        module: The name of the module that has the hint.
+        name: `Class.attribute`, for messages.
+        bindings: The types that type variables and `Self` stand for.
+        in_struct: The class is a msgspec Struct, so a `timedelta` is in msgspec's format and not in Go's.
+        module: The module in which quoted names are resolved.
     """
 
     name: str
-    variables: Mapping[object, Any] = Factory(dict)
+    bindings: Bindings = Factory(dict)
     in_struct: bool = False
     module: str = ""
 
-    def unusable(self, why: str) -> TypeError:
-        return TypeError(f"{self.name} cannot be read from JSON: {why}")
+    def error(self, reason: str) -> TypeError:
+        return TypeError(f"{self.name} cannot be read from JSON: {reason}")
 
 
 @define(eq=False)
-class Shapes:
-    """The shapes of one model. `on_learned` is that of `Class`; `classes` are by class and type arguments."""
+class ShapeBuilder:
+    """Builds and keeps the shapes of one model.
 
-    on_learned: Callable[[], None]
-    classes: dict[tuple[type, tuple[Any, ...]], Class] = Factory(dict)
-    of_pydantic: dict[object, Pydantic] = Factory(dict)
-    _aliases: dict[object, Deferred] = Factory(dict)  # those that are being made
-    _names: dict[str, type] = Factory(dict)  # a class inside a function can be named by those that it contains
+    Attributes:
+        invalidate_fast_path: Called when the shape of a class has learned a new key.
+        classes: The shape of each class that we read ourselves, by class and type arguments.
+        pydantic_classes: The shape of each class that pydantic reads, by hint.
+    """
+
+    invalidate_fast_path: Callable[[], None]
+    classes: dict[tuple[type, tuple[Any, ...]], ClassShape] = Factory(dict)
+    pydantic_classes: dict[object, PydanticShape] = Factory(dict)
+    _aliases_in_progress: dict[object, Deferred] = Factory(dict)
+    # A class that was defined inside a function is not in its module, but the hints of nested classes may name it.
+    _classes_by_name: dict[str, type] = Factory(dict)
 
     def of_model(self, model: object) -> Shape:
         """Return the shape of a whole object.
 
         Raises:
-            TypeError: It is no model, or has an attribute that cannot be read.
+            TypeError: `model` is not a supported class, or has an attribute that cannot be read from JSON.
         """
         cls: Any = get_origin(model) or model
-        if not (classes.is_class(cls) or is_pydantic(cls)):
+        if not _is_model_class(cls):
+            given = getattr(model, "__qualname__", None) or f"a {type(model).__name__}"
             raise TypeError(
                 "model= takes an attrs class, a dataclass, a msgspec Struct, a model of pydantic 2 or a class of a"
-                f" Kubernetes client, not {getattr(model, '__qualname__', None) or f'a {type(model).__name__}'};"
-                " a function is passed as decode="
+                f" Kubernetes client, not {given}; a function is passed as decode="
             )
-        return self._of(model, _Place(cls.__name__))
+        return self._of(model, _Site(cls.__name__))
 
-    def _of(self, hint: Any, place: _Place, limits: tuple[msgspec.Meta, ...] = ()) -> Shape:
-        hint = _unwrap(hint, place)
-        origin, arguments = get_origin(hint) or hint, get_args(hint)
+    def _of(self, hint: Any, site: _Site, constraints: _Constraints = ()) -> Shape:
+        hint = unwrap(hint, site.bindings)
+        origin = get_origin(hint) or hint
+        arguments = get_args(hint)
+
         if _is_alias(origin):
-            return self._alias(origin, tuple(_bound(one, place) for one in arguments), place, limits)
-        if isinstance(hint, typing.ForwardRef):  # what `typing` leaves of a plain alias inside itself
+            return self._alias(origin, type_arguments(hint, site.bindings), site, constraints)
+        if isinstance(hint, typing.ForwardRef):
+            # `typing` leaves the inner name of a recursive alias unresolved, as in `Json = int | list["Json"]`.
             name = hint.__forward_arg__
-            return self._named((place.module, name), name, partial(classes.resolve, name), place, limits)
+            return self._recursive((site.module, name), name, partial(classes.resolve, name), site, constraints)
         if origin is Annotated:
-            return self._of(
-                arguments[0], place, (*limits, *(one for one in arguments if isinstance(one, msgspec.Meta)))
-            )
+            added = [argument for argument in arguments if isinstance(argument, msgspec.Meta)]
+            return self._of(arguments[0], site, (*constraints, *added))
+
         if origin in {Union, types.UnionType}:
-            return self._union(arguments, place, limits)
-        if hint is Duration or (hint is timedelta and not place.in_struct):
-            return _DURATION
-        if hint is Quantity:
-            return _QUANTITY
-        if classes.is_class(origin) or is_pydantic(origin):
-            return self._class(origin, tuple(_bound(one, place) for one in arguments))
+            return self._union(arguments, site, constraints)
+        if hint is timedelta and not site.in_struct:
+            hint = Duration  # attrs and dataclasses have no format of their own, so Go's applies
+        if leaf := leaves.find(hint):
+            return Leaf(of_hint(hint), leaf)
+        if _is_model_class(origin):
+            return self._class(origin, type_arguments(hint, site.bindings))
         if origin in _MAPS:
-            keys, values = arguments or (str, Any)
-            key = self._of(keys, place)
-            key = key.inner if isinstance(key, Nullable) else key
-            keys = key.hint if isinstance(key, Plain) else self._plain(_unwrap(keys, place), place, ()).hint
-            return _collection(place, OBJECT, self._of(values, place), _MAPS[origin], keys, limits)
-        if origin in _LISTS and (origin is not tuple or arguments[1:] == (...,) or not arguments):
-            item = self._of(arguments[0] if arguments else Any, place)
-            if _LISTS[origin] in {set, frozenset} and arguments and _is_unhashable(_unwrap(arguments[0], place)):
-                raise place.unusable("the items of its set cannot be hashed")
-            return _collection(place, LIST, item, _LISTS[origin], None, limits)
-        plain = self._plain(hint, place, limits)
-        return Nullable(plain.expected, plain) if plain.hint is Any or None in arguments else plain
+            return self._map(_MAPS[origin], arguments, site, constraints)
+        if origin in _ARRAYS and not _is_fixed_tuple(hint):
+            return self._array(_ARRAYS[origin], arguments, site, constraints)
 
-    def _alias(self, alias: Any, arguments: tuple[Any, ...], place: _Place, limits: tuple[msgspec.Meta, ...]) -> Shape:
-        own = {one.__name__: one for one in (alias, *alias.__type_params__)}
-        variables = dict(zip(alias.__type_params__, arguments, strict=False))
-        inside = evolve(place, variables=variables, module=alias.__module__)
-        return self._named(
-            (alias, arguments),
-            alias.__name__,
-            lambda scope: classes.resolve(alias.__value__, scope | own),
-            inside,
-            limits,
-        )
+        plain = self._plain(hint, site, constraints)
+        accepts_null = plain.hint is Any or None in arguments  # the second is `Literal["a", None]`
+        return Nullable(plain.expected, plain) if accepts_null else plain
 
-    def _named(
+    # ------------------------------------------------------------------ aliases
+
+    def _alias(self, alias: Any, arguments: tuple[Any, ...], site: _Site, constraints: _Constraints) -> Shape:
+        """Return the shape of an alias that was made with the `type` statement."""
+        own_names = {named.__name__: named for named in (alias, *alias.__type_params__)}
+
+        def resolve(scope: dict[str, Any]) -> Any:
+            return classes.resolve(alias.__value__, scope | own_names)
+
+        bindings = dict(zip(alias.__type_params__, arguments, strict=False))
+        inside = evolve(site, bindings=bindings, module=alias.__module__)
+        return self._recursive((alias, arguments), alias.__name__, resolve, inside, constraints)
+
+    def _recursive(
         self,
-        key: object,
+        identity: object,
         name: str,
         resolve: Callable[[dict[str, Any]], Any],
-        place: _Place,
-        limits: tuple[msgspec.Meta, ...],
+        site: _Site,
+        constraints: _Constraints,
     ) -> Shape:
-        """Return the shape of a type that may contain itself. `resolve` gets the names of its module."""
-        if (known := self._aliases.get(key)) is not None:
-            return known
-        if len(self._aliases) > _DEEPEST_ALIAS:
-            raise place.unusable(f"{name} has other type arguments at each level")
+        """Return the shape of an alias that may contain itself. `resolve` returns its value, given the names in scope."""
+        if identity in self._aliases_in_progress:
+            return self._aliases_in_progress[identity]
+        if len(self._aliases_in_progress) > _MAX_ALIAS_DEPTH:  # `type Deep[T] = T | Deep[list[T]]` never ends
+            raise site.error(f"{name} has other type arguments at each level")
         try:
-            value = resolve({**self._names, **getattr(sys.modules.get(place.module), "__dict__", {})})
-        except Exception as error:  # noqa: BLE001 - a hint is any expression
-            raise place.unusable(f"{name} cannot be resolved: {error}") from None
-        deferred = self._aliases[key] = Deferred(Expected((), ""))
+            value = resolve({**self._classes_by_name, **getattr(sys.modules.get(site.module), "__dict__", {})})
+        except Exception as error:  # noqa: BLE001 - a hint can be any expression
+            raise site.error(f"{name} cannot be resolved: {error}") from None
+
+        deferred = Deferred(UNSPECIFIED)
+        self._aliases_in_progress[identity] = deferred
         try:
-            shape = self._of(value, place, limits)
+            shape = self._of(value, site, constraints)
         finally:
-            del self._aliases[key]
-        if deferred in (shape, *getattr(getattr(shape, "inner", shape), "branches", ())):
-            raise place.unusable(f"{name} stands for itself")
-        deferred.target, deferred.expected = shape, shape.expected
+            del self._aliases_in_progress[identity]
+        if deferred in _branches(shape):  # reading `Loop = int | Loop` would recurse without consuming any JSON
+            raise site.error(f"{name} stands for itself")
+        deferred.target = shape
+        deferred.expected = shape.expected
         return shape
 
-    def _plain(self, hint: Any, place: _Place, limits: tuple[msgspec.Meta, ...]) -> Plain:
-        hint = Any if hint is object else str if hint is typing.LiteralString else hint
-        if hint is timedelta:
-            warn_of_timedelta(place.name)
-        if hint is datetime and all(limit.tz is None for limit in limits):
-            limits = (*limits, msgspec.Meta(tz=True))
-        limited: Any = Annotated[(hint, *limits)] if limits else hint
+    # ------------------------------------------------------------------ collections and scalars
+
+    def _array(self, container: type, arguments: Sequence[Any], site: _Site, constraints: _Constraints) -> Shape:
+        item_hint = arguments[0] if arguments else Any
+        item = self._of(item_hint, site)
+        if container in {set, frozenset} and _is_unhashable(unwrap(item_hint, site.bindings)):
+            raise site.error("the items of its set cannot be hashed")
         try:
-            decode = msgspec.json.Decoder(limited).decode
-            if hint not in {str, int, bool, Any}:
+            return Collection(LIST, item, container, None, constraints)
+        except TypeError as error:  # a constraint that does not apply to lists
+            raise site.error(str(error)) from None
+
+    def _map(self, container: type, arguments: Sequence[Any], site: _Site, constraints: _Constraints) -> Shape:
+        key_hint, value_hint = arguments or (str, Any)
+        key = without_null(self._of(key_hint, site))
+        if not isinstance(key, Plain):
+            # Keys are decoded by msgspec, so it must be able to read the hint as a whole, such as `int | str`.
+            key = self._plain(unwrap(key_hint, site.bindings), site, ())
+        value = self._of(value_hint, site)
+        try:
+            return Collection(OBJECT, value, container, key.hint, constraints)
+        except TypeError as error:  # a key type or a constraint that msgspec does not support in a map
+            raise site.error(str(error)) from None
+
+    def _plain(self, hint: Any, site: _Site, constraints: _Constraints) -> Plain:
+        """Return the shape of a hint that msgspec decodes as a whole."""
+        if hint is object:
+            hint = Any
+        elif hint is typing.LiteralString:
+            hint = str
+        elif hint is timedelta:
+            warn_of_timedelta(site.name)
+        elif hint is datetime and all(constraint.tz is None for constraint in constraints):
+            constraints = (*constraints, msgspec.Meta(tz=True))  # Go rejects a timestamp without a time zone
+
+        constrained: Any = Annotated[(hint, *constraints)] if constraints else hint
+        try:
+            decode = msgspec.json.Decoder(constrained).decode
+            if hint not in {str, int, bool, Any}:  # inspecting a type is slow, and most attributes have one of these
                 _require_plain(msgspec.inspect.type_info(hint), set())
         except (TypeError, NameError) as error:
-            raise place.unusable(str(error)) from None
-        return Plain(of_hint(hint), limited, decode)
+            raise site.error(str(error)) from None
+        return Plain(of_hint(hint), constrained, decode)
 
-    def _union(self, arguments: Sequence[Any], place: _Place, limits: tuple[msgspec.Meta, ...]) -> Shape:
-        branches = [self._of(one, place, limits) for one in arguments if one not in {type(None), msgspec.UnsetType}]
-        nullable = type(None) in arguments or any(branch.nullable for branch in branches)
-        branches = [branch.inner if isinstance(branch, Nullable) else branch for branch in branches]
+    # ------------------------------------------------------------------ unions
+
+    def _union(self, arguments: Sequence[Any], site: _Site, constraints: _Constraints) -> Shape:
+        # UNSET is msgspec's default for an absent field, and never occurs in JSON.
+        hints = [hint for hint in arguments if hint not in {type(None), msgspec.UnsetType}]
+        branches = [self._of(hint, site, constraints) for hint in hints]
+        accepts_null = type(None) in arguments or any(branch.nullable for branch in branches)
+        branches = [without_null(branch) for branch in branches]
+
         objects = [branch for branch in branches if "object" in branch.expected.types]
-        if len(objects) > 1 and (tagged := self._tagged(objects, place)):
+        tagged = self._tagged_union(objects, site)
+        if tagged is not None:
             branches = [*(branch for branch in branches if branch not in objects), tagged]
-        # What takes the most comes last, or `str | Duration` would never be a Duration.
-        branches.sort(key=lambda branch: isinstance(branch, Plain) and branch.hint in {str, float, Any})
-        shape = branches[0] if len(branches) == 1 else Choice(any_of(one.expected for one in branches), branches)
-        return Nullable(shape.expected, shape) if nullable else shape
+        branches.sort(key=_is_catch_all)  # these go last, or `str | Duration` would never yield a Duration
 
-    def _tagged(self, branches: Sequence[Shape], place: _Place) -> Shape | None:
-        tags = [_literals(branch) for branch in branches]
-        for key in tags[0]:
-            chosen = {value: branch for branch, tag in zip(branches, tags, strict=True) for value in tag.get(key, ())}
-            if all(key in tag for tag in tags) and len(chosen) == sum(len(tag[key]) for tag in tags):
-                return Tagged(OBJECT, key, self._plain(Literal[tuple(chosen)], place, ()), chosen)
+        if len(branches) == 1:
+            shape = branches[0]
+        else:
+            shape = UntaggedUnion(any_of(branch.expected for branch in branches), branches)
+        return Nullable(shape.expected, shape) if accepts_null else shape
+
+    def _tagged_union(self, branches: Sequence[Shape], site: _Site) -> Shape | None:
+        """Return a tagged union if all branches have a `Literal` field with the same key and no value in common."""
+        if len(branches) < 2:
+            return None
+        literals = [_literal_fields(branch) for branch in branches]
+        for key in literals[0]:
+            if not all(key in fields for fields in literals):
+                continue
+            tags = [(tag, branch) for branch, fields in zip(branches, literals, strict=True) for tag in fields[key]]
+            by_tag = dict(tags)
+            if len(by_tag) == len(tags):
+                return TaggedUnion(OBJECT, key, self._plain(Literal[tuple(by_tag)], site, ()), by_tag)
         return None
 
-    def _class(self, cls: Any, arguments: tuple[Any, ...]) -> Shape:
-        if (known := self.classes.get((cls, arguments))) is not None:
-            return known
-        if classes.is_generated(cls) or not is_pydantic(cls):
-            return self._described(cls, arguments)
-        hint = cls[arguments] if arguments else cls
-        if hint not in self.of_pydantic and not keeps_own_rules(cls):
-            before = dict(self.classes)
-            with suppress(TypeError):  # for a type that only pydantic knows
-                return self._described(cls, arguments)
-            self.classes = before
-        if hint not in self.of_pydantic:
-            self.of_pydantic[hint] = Pydantic.of(hint)
-        return self.of_pydantic[hint]
+    # ------------------------------------------------------------------ classes
 
-    def _described(self, cls: Any, arguments: tuple[Any, ...]) -> Class:
-        self._names[cls.__name__] = cls
-        described = classes.describe(cls, self._names)
-        shape = Class(OBJECT, cls.__name__, described.construct, None if described.generated else self.on_learned)
+    def _class(self, cls: Any, arguments: tuple[Any, ...]) -> Shape:
+        """Return the shape of a class, and decide whether we or pydantic read it."""
+        if (cls, arguments) in self.classes:
+            return self.classes[cls, arguments]
+        if not is_pydantic(cls):
+            return self._class_shape(cls, arguments)
+        if classes.is_generated(cls):  # the official client's classes are pydantic models, but are too strict
+            return self._class_shape(cls, arguments)
+
+        hint = cls[arguments] if arguments else cls
+        if hint in self.pydantic_classes:
+            return self.pydantic_classes[hint]
+        if not is_handled_by_pydantic(cls):
+            # A simple pydantic dataclass is read like any dataclass, unless it has a type that only pydantic knows.
+            shape = self._if_readable(partial(self._class_shape, cls, arguments))
+            if shape is not None:
+                return shape
+        self.pydantic_classes[hint] = PydanticShape.of(hint)
+        return self.pydantic_classes[hint]
+
+    def _if_readable(self, build: Callable[[], Shape]) -> Shape | None:
+        """Build a shape. If that raises TypeError, forget the half-built classes and return None."""
+        classes_before = dict(self.classes)
+        try:
+            return build()
+        except TypeError:
+            self.classes = classes_before
+            return None
+
+    def _class_shape(self, cls: Any, arguments: tuple[Any, ...]) -> ClassShape:
+        self._classes_by_name[cls.__name__] = cls
+        description = classes.describe(cls, self._classes_by_name)
+        fields: list[Field] = []
+        matcher = None if classes.is_generated(cls) else KeyMatcher(cls.__name__, fields, self.invalidate_fast_path)
+        shape = ClassShape(OBJECT, description.construct, fields, matcher)
         self.classes[cls, arguments] = shape
-        variables, itself = _variables(cls, arguments), {typing.Self: cls[arguments] if arguments else cls}
-        # Literals first: a union further down may contain this class, and looks for its tag.
-        for one in sorted(described.attributes, key=lambda one: get_origin(one.hint) is not Literal):
-            bound = variables.get(one.owner, {}) | itself
-            place = _Place(f"{cls.__name__}.{one.name}", bound, issubclass(cls, msgspec.Struct), one.owner.__module__)
-            if any(member.key == one.key for member in shape.members):
-                raise place.unusable(f"another attribute has the key {one.key!r}, too")
-            shape.members.append(Member(one, self._attribute(one, place), one.key))
-        shape.members.sort(key=lambda member: described.attributes.index(member.declared))
+
+        bindings = bindings_by_class(cls, arguments)
+        self_binding = {typing.Self: cls[arguments] if arguments else cls}
+        # Literals come first: a union in another attribute may contain this class, and will look for its tag.
+        for attribute in sorted(description.attributes, key=lambda one: get_origin(one.hint) is not Literal):
+            site = _Site(
+                name=f"{cls.__name__}.{attribute.name}",
+                bindings=bindings.get(attribute.owner, {}) | self_binding,
+                in_struct=issubclass(cls, msgspec.Struct),
+                module=attribute.owner.__module__,
+            )
+            if any(field.attribute.key == attribute.key for field in fields):
+                raise site.error(f"another attribute has the key {attribute.key!r}, too")
+            fields.append(Field(attribute, self._attribute(attribute, site), attribute.key))
+        fields.sort(key=lambda field: description.attributes.index(field.attribute))  # problems follow this order
         return shape
 
-    def _attribute(self, attribute: Attribute, place: _Place) -> Shape:
+    def _attribute(self, attribute: Attribute, site: _Site) -> Shape:
         if attribute.converter is None:
-            return self._of(attribute.hint, place)
-        declared, before = None, dict(self.classes)
-        try:
-            declared = self._of(attribute.hint, place)
-        except TypeError:  # only the converter makes that type
-            self.classes = before
-        expected = declared.expected if declared else Expected((), "")
+            return self._of(attribute.hint, site)
+        declared = self._if_readable(partial(self._of, attribute.hint, site))
+        expected = declared.expected if declared else UNSPECIFIED
         shape = Converted(expected, declared, attribute.converter, has_bytes=_has_bytes(attribute.hint))
         return Nullable(expected, shape) if type(None) in get_args(attribute.hint) else shape
 
 
-def _has_bytes(hint: Any) -> bool:
-    return hint in (bytes, bytearray) or any(map(_has_bytes, get_args(hint)))
+def _is_model_class(cls: object) -> bool:
+    return classes.is_class(cls) or is_pydantic(cls)
 
 
 def _is_alias(hint: Any) -> bool:
-    return type(hint).__name__ == "TypeAliasType"
+    return type(hint).__name__ == "TypeAliasType"  # by name, because typing_extensions has its own class
 
 
-def _collection(place: _Place, *arguments: Any) -> Collection:
-    try:
-        return Collection(*arguments)
-    except TypeError as error:
-        raise place.unusable(str(error)) from None
+def _is_fixed_tuple(hint: Any) -> bool:
+    """Return True for `tuple[int, str]`, and False for `tuple[int, ...]` and a bare `tuple`."""
+    arguments = get_args(hint)
+    return get_origin(hint) is tuple and bool(arguments) and arguments[1:] != (...,)
 
 
 def _is_unhashable(hint: Any) -> bool:
@@ -273,49 +351,51 @@ def _is_unhashable(hint: Any) -> bool:
     return _is_unhashable(origin.__value__) if _is_alias(origin) else origin.__hash__ is None
 
 
-def _unwrap(hint: Any, place: _Place) -> Any:
-    """Return the type behind a type variable, `Self`, a NewType or a qualifier such as Final."""
-    if isinstance(hint, TypeVar):
-        unbound = hint.__bound__ or (Union[hint.__constraints__] if hint.__constraints__ else Any)  # noqa: UP007
-        unbound = hint.__default__ if getattr(hint, "has_default", bool)() else unbound  # type: ignore[attr-defined,unused-ignore]
-        return _unwrap(place.variables.get(hint, unbound), _Place(place.name))
-    if hint is typing.Self:
-        return place.variables.get(hint, hint)
-    if getattr(get_origin(hint), "_name", None) in _QUALIFIERS:
-        return _unwrap(get_args(hint)[0], place)
-    return _unwrap(hint.__supertype__, place) if isinstance(hint, typing.NewType) else hint
+def _has_bytes(hint: Any) -> bool:
+    return hint in (bytes, bytearray) or any(map(_has_bytes, get_args(hint)))
 
 
-def _bound(hint: Any, place: _Place) -> Any:
-    """Return a hint without type variables."""
-    if get_origin(hint) and (variables := getattr(hint, "__parameters__", ())):
-        return hint[tuple(_unwrap(variable, place) for variable in variables)]
-    return _unwrap(hint, place)
+def _is_catch_all(shape: Shape) -> bool:
+    """Return whether a branch of a union accepts values that a more specific branch should get."""
+    return isinstance(shape, Plain) and shape.hint in {str, float, Any}
 
 
-def _variables(cls: type, arguments: tuple[Any, ...]) -> dict[type, dict[object, Any]]:
-    """Return the type arguments of a class and of each of its bases."""
-    own = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
-    found: dict[type, dict[object, Any]] = {cls: own}
-    for base in vars(cls).get("__orig_bases__", cls.__bases__):
-        if isinstance(origin := get_origin(base) or base, type):
-            found |= _variables(origin, tuple(_bound(one, _Place("", own)) for one in get_args(base)))
-    return found
+def _branches(shape: Shape) -> Sequence[Shape]:
+    """Return the shapes that would be given the same JSON value as `shape`."""
+    inner = without_null(shape)
+    return inner.branches if isinstance(inner, UntaggedUnion) else [shape]
 
 
-def _literals(shape: Shape) -> dict[str, tuple[object, ...]]:
-    plain = {one.key: one.shape for one in shape.members} if isinstance(shape, Class) else {}
-    hints = {key: one.hint for key, one in plain.items() if isinstance(one, Plain)}
-    return {key: get_args(hint) for key, hint in hints.items() if get_origin(hint) is Literal}
+def _literal_fields(shape: Shape) -> dict[str, tuple[object, ...]]:
+    """Return the allowed values of each `Literal` attribute of a class, by key."""
+    if not isinstance(shape, ClassShape):
+        return {}
+    return {
+        field.attribute.key: get_args(field.shape.hint)
+        for field in shape.fields
+        if isinstance(field.shape, Plain) and get_origin(field.shape.hint) is Literal
+    }
 
 
 def _require_plain(info: object, seen: set[int]) -> None:
-    """Refuse a type in which msgspec would meet an unknown class, or read one by other rules than ours."""
+    """Raise TypeError if a type contains a class that msgspec does not know, or would read by other rules than ours.
+
+    Args:
+        info: A node of the tree that `msgspec.inspect.type_info` returns.
+        seen: The ids of the nodes already visited, because the tree of a recursive type has cycles.
+    """
     if isinstance(info, msgspec.inspect.CustomType):
         raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
     if isinstance(info, msgspec.inspect.DataclassType):
         raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")
-    if id(info) not in seen and isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field | tuple):
-        seen.add(id(info))
-        for part in info if isinstance(info, tuple) else msgspec.structs.astuple(info):
-            _require_plain(part, seen)
+    if id(info) in seen:
+        return
+    if isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
+        children = msgspec.structs.astuple(info)
+    elif isinstance(info, tuple):
+        children = info
+    else:
+        return
+    seen.add(id(info))
+    for child in children:
+        _require_plain(child, seen)

@@ -1,4 +1,13 @@
-"""Finds which item of an old list each item of a new one continues. A list in JSON has no keys that would say so."""
+"""Find which item of an old list each item of a new list continues, so that a write keeps its undeclared fields.
+
+JSON has no identity for list items, and the schema's merge keys are not available. `pair_items` tries, in order:
+
+1. Equal items, preferably at the same index (`_pair_equal`).
+2. Items with the same `uid`, `name`, `type` or `key`, if that field is unique in both lists (`_identifying_key`).
+3. If there is no such field, the items that have the most values in common (`_pair_similar`).
+
+An item that is left without a partner counts as new.
+"""
 
 from __future__ import annotations
 
@@ -9,88 +18,120 @@ from typing import Any, TypeAlias
 import msgspec
 
 _Objects: TypeAlias = Mapping[int, Mapping[str, Any]]
+"""List items that are JSON objects, by index."""
 
-_IDENTIFYING = ("uid", "name", "type", "key")
-"""The keys by which Kubernetes tells the items of its lists apart."""
-_MOST_COMPARISONS = 10_000
-"""To compare each changed item with each other one must not hold the event loop. Beyond this, only their places count."""
-
-
-def same(one: Any, other: Any) -> bool:
-    """True for equal JSON values. Unlike in Python, 1 is not true."""
-    return bool(one == other) and _text(one) == _text(other)
+_IDENTIFYING_KEYS = ("uid", "name", "type", "key")
+"""The fields by which Kubernetes usually identifies list items, most reliable first."""
+_MAX_COMPARISONS = 10_000
+"""Comparing every changed item with every old one is quadratic, and must not block the event loop."""
 
 
-def read_from(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[Any, Any]]:
-    """Return each item with the stored one that it was read from, or with None. A set or a validator may have sorted them."""
-    places = continued(read, stored)
-    if len(read) == len(stored):
-        left = iter(sorted({*range(len(stored))} - {*places.values()}))
-        moved = [stored[places[n] if n in places else next(left)] for n in range(len(read))]
-        if sum(map(_conflicts, read, stored)) <= sum(map(_conflicts, read, moved)):
-            # Two texts that differ may be two spellings or two values, so those stay alone.
-            places = {n: n for n, item in enumerate(read) if isinstance(item, dict | list) or same(item, stored[n])}
-    return [(item, stored[places[n]] if n in places else None) for n, item in enumerate(read)]
+def json_equal(one: Any, other: Any) -> bool:
+    """Return whether two JSON values are equal. Unlike in Python, 1 does not equal true."""
+    return bool(one == other) and _canonical(one) == _canonical(other)
 
 
-def continued(new: Sequence[Any], old: Sequence[Any]) -> dict[int, int]:
-    """Return the old index for each new one that has one: of an equal item, or else of the same name, or else of the most like."""
-    same_length = len(new) == len(old)
-    places = {n: n for n, item in enumerate(new) if same_length and same(item, old[n])}
-    equal: dict[bytes, deque[int]] = defaultdict(deque)
-    for m, item in enumerate(old):
-        if m not in places:
-            equal[_text(item)].append(m)
-    for n, item in enumerate(new):
-        if n not in places and (found := equal[_text(item)]):
-            places[n] = found.popleft()
+def pair_with_stored(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[Any, Any]]:
+    """Return each item that the model has read together with the stored item that it came from, or with None.
+
+    The order is usually the same, but a set or a validator may have reordered or filtered the items.
+    """
+    stored_index = pair_items(read, stored)
+    if len(read) == len(stored) and _kept_its_order(read, stored, stored_index):
+        # Scalars that differ may be two formats of one value or two different values, so they are not paired.
+        stored_index = {
+            n: n for n, item in enumerate(read) if isinstance(item, dict | list) or json_equal(item, stored[n])
+        }
+    return [(item, stored[stored_index[n]] if n in stored_index else None) for n, item in enumerate(read)]
+
+
+def _kept_its_order(read: Sequence[Any], stored: Sequence[Any], stored_index: Mapping[int, int]) -> bool:
+    """Return whether pairing by index explains the read items at least as well as `stored_index` does."""
+    unpaired = iter(sorted({*range(len(stored))} - {*stored_index.values()}))
+    reordered = [stored[stored_index[n] if n in stored_index else next(unpaired)] for n in range(len(read))]
+    return _count_conflicts(read, stored) <= _count_conflicts(read, reordered)
+
+
+def pair_items(new: Sequence[Any], old: Sequence[Any]) -> dict[int, int]:
+    """Return the index in `old` for each index in `new` whose item continues an old one."""
+    same_length = len(new) == len(old)  # otherwise items were added or removed, and an index means nothing
+    pairs, unpaired_old = _pair_equal(new, old, same_length=same_length)
     if same_length:
-        free = {m for found in equal.values() for m in found} - {*places}
-        places |= {n: n for n in free if isinstance(new[n], list) and isinstance(old[n], list)}
-    changed = {n: item for n, item in enumerate(new) if n not in places and isinstance(item, dict)}
-    left = {m: old[m] for found in equal.values() for m in found if isinstance(old[m], dict)}
-    for key in _IDENTIFYING:
-        if _identifies(key, new) and _identifies(key, old):
-            by_name = {item[key]: m for m, item in left.items()}
-            return places | {n: by_name[item[key]] for n, item in changed.items() if item[key] in by_name}
-    return places | _most_like(changed, left, same_length=same_length)
+        # A nested list has no fields to recognize it by, so only its index can identify it.
+        for n in unpaired_old:
+            if n not in pairs and isinstance(new[n], list) and isinstance(old[n], list):
+                pairs[n] = n
+
+    changed_new = {n: item for n, item in enumerate(new) if n not in pairs and isinstance(item, dict)}
+    changed_old = {m: old[m] for m in unpaired_old if isinstance(old[m], dict)}
+    key = _identifying_key(new, old)
+    if key is None:
+        return pairs | _pair_similar(changed_new, changed_old, same_length=same_length)
+    index_by_name = {item[key]: m for m, item in changed_old.items()}
+    return pairs | {n: index_by_name[item[key]] for n, item in changed_new.items() if item[key] in index_by_name}
 
 
-def _most_like(new: _Objects, old: _Objects, *, same_length: bool) -> dict[int, int]:
-    """Pair by the number of equal values, and then by place. An item that is as like one as another stays alone."""
-    if len(new) * len(old) > _MOST_COMPARISONS:
-        return {n: n for n in new if same_length and n in old}
-    scores = {(n, m): (sum(_compared(new[n], old[m])), same_length and n == m) for n in new for m in old}
-    places, free_new, free_old = {}, {*new}, {*old}
-    for (n, m), score in sorted(scores.items(), key=lambda one: one[1], reverse=True):
-        if any(score) and n in free_new and m in free_old:
-            free_new.remove(n)
-            if all(scores[n, other] != score for other in free_old - {m}):
-                places[n] = m
-                free_old.remove(m)
-    return places
+def _pair_equal(new: Sequence[Any], old: Sequence[Any], *, same_length: bool) -> tuple[dict[int, int], list[int]]:
+    """Pair the unchanged items. Return the pairs, and the indexes of the old items that are left."""
+    pairs = {}
+    if same_length:
+        pairs = {n: n for n, item in enumerate(new) if json_equal(item, old[n])}
+
+    available: dict[bytes, deque[int]] = defaultdict(deque)
+    for m, item in enumerate(old):
+        if m not in pairs:
+            available[_canonical(item)].append(m)
+    for n, item in enumerate(new):
+        if n in pairs:
+            continue
+        if equal_items := available.get(_canonical(item)):
+            pairs[n] = equal_items.popleft()
+    return pairs, [m for indexes in available.values() for m in indexes]
 
 
-def _identifies(key: str, items: Sequence[Any]) -> bool:
+def _identifying_key(new: Sequence[Any], old: Sequence[Any]) -> str | None:
+    for key in _IDENTIFYING_KEYS:
+        if _is_unique_name(key, new) and _is_unique_name(key, old):
+            return key
+    return None
+
+
+def _is_unique_name(key: str, items: Sequence[Any]) -> bool:
+    """Return whether every item has its own non-empty string under `key`."""
     names = [item.get(key) if isinstance(item, dict) else None for item in items]
     return all(isinstance(name, str) and name for name in names) and len({*names}) == len(names)
 
 
-def _compared(one: Any, other: Any) -> Iterator[bool]:
-    """Yield, for each place where both have a value, whether it is equal."""
+def _pair_similar(new: _Objects, old: _Objects, *, same_length: bool) -> dict[int, int]:
+    """Pair by the number of equal values, and then by index. An item that resembles two old ones equally stays alone."""
+    if len(new) * len(old) > _MAX_COMPARISONS:
+        return {n: n for n in new if same_length and n in old}
+    scores = {(n, m): (sum(_compare(new[n], old[m])), same_length and n == m) for n in new for m in old}
+    pairs, free_new, free_old = {}, {*new}, {*old}
+    for (n, m), score in sorted(scores.items(), key=lambda entry: entry[1], reverse=True):
+        if any(score) and n in free_new and m in free_old:
+            free_new.remove(n)
+            if all(scores[n, other] != score for other in free_old - {m}):
+                pairs[n] = m
+                free_old.remove(m)
+    return pairs
+
+
+def _count_conflicts(one: Sequence[Any], other: Sequence[Any]) -> int:
+    return sum(not is_equal for pair in zip(one, other, strict=True) for is_equal in _compare(*pair))
+
+
+def _compare(one: Any, other: Any) -> Iterator[bool]:
+    """Yield, for each path at which both have a value, whether the two values are equal."""
     if isinstance(one, dict) and isinstance(other, dict):
-        for key, member in one.items():
-            yield from _compared(member, other.get(key))
+        for key, value in one.items():
+            yield from _compare(value, other.get(key))
     elif isinstance(one, list) and isinstance(other, list):
         for pair in zip(one, other, strict=False):
-            yield from _compared(*pair)
+            yield from _compare(*pair)
     elif one is not None and other is not None:
         yield bool(one == other)
 
 
-def _conflicts(one: Any, other: Any) -> int:
-    return sum(not equal for equal in _compared(one, other))
-
-
-def _text(value: Any) -> bytes:
+def _canonical(value: Any) -> bytes:
     return msgspec.json.encode(value, order="deterministic")

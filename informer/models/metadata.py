@@ -1,4 +1,4 @@
-"""`Metadata`: the `metadata` of a model."""
+"""`Metadata`: a ready-made class for the `metadata` attribute of a model."""
 
 from __future__ import annotations
 
@@ -12,7 +12,24 @@ from informer.models.pydantic_types import schema
 
 
 class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
-    """The `metadata` of a model: what identifies the object, and all that `ObjectMeta` has. It cannot be changed."""
+    """The `metadata` of any object, for use as an attribute of a model: `metadata: Metadata`.
+
+    It is immutable, and works in attrs classes, dataclasses, msgspec Structs and pydantic models. A field that is absent
+    or null is read as empty. For a field that it lacks, such as `generateName`, declare a class of your own.
+
+    Attributes:
+        name: The name of the object.
+        namespace: The namespace. It is empty for a cluster-scoped object.
+        uid: The UID, which changes if the object is deleted and recreated.
+        resource_version: The `resourceVersion` at which the object was read.
+        generation: The `generation`, or 0 for a kind that has none.
+        creation_timestamp: The time of creation as an RFC 3339 string, or None.
+        deletion_timestamp: An RFC 3339 string if the object is being deleted, and otherwise None.
+        labels: The labels, as a read-only mapping.
+        annotations: The annotations, as a read-only mapping.
+        finalizers: The finalizers, as a tuple.
+        owner_references: The `kind`, `name`, `uid` and `controller` of each owner, as a tuple.
+    """
 
     name: str = ""
     namespace: str = ""
@@ -21,10 +38,11 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
 
     @property
     def key(self) -> str:
-        """`namespace/name`, or `name` when cluster-scoped."""
+        """The object's cache key: `namespace/name`, or only the name if the object is cluster-scoped."""
         return make_key(self.namespace, self.name)
 
-    def __hash__(self) -> int:  # labels have none, and a frozen model hashes its attributes
+    def __hash__(self) -> int:
+        # A frozen model hashes its attributes, and msgspec's own hash would fail on the labels.
         return hash((self.name, self.namespace, self.uid, self.resource_version))
 
     @classmethod
@@ -34,13 +52,13 @@ class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
     @classmethod
     def _from_python(cls, value: object) -> Self:
         if isinstance(value, dict):
-            value = {key: member for key, member in value.items() if member is not None}
+            value = {key: item for key, item in value.items() if item is not None}  # null counts as absent
         try:
             return value if isinstance(value, cls) else msgspec.convert(value, cls)
         except msgspec.ValidationError as error:
             raise ValueError(str(error)) from None
 
-    if not TYPE_CHECKING:  # a type checker refuses such an attribute by itself, and would then no longer
+    if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would stop reporting misspelled attributes
 
         def __getattr__(self, name: str) -> Any:
             raise AttributeError(f"Metadata has no attribute {name!r}; for more, declare a class of your own")

@@ -1,4 +1,10 @@
-"""Lets pydantic write an instance as JSON, and adds what that JSON does not say: which keys were set, and the secrets."""
+"""Convert a pydantic instance to JSON for a write.
+
+1. pydantic serializes the instance, so that its aliases and serializers apply (`_serialize`).
+2. The asterisks that pydantic writes for a `SecretStr` are replaced with the secret (`_reveal_secrets`).
+3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
+   set (`_Annotator`).
+"""
 
 from __future__ import annotations
 
@@ -14,147 +20,207 @@ from attrs import frozen
 
 from informer.models import pydantic_schemas
 from informer.models.duration import Duration
-from informer.models.members import Members
+from informer.models.encoded import EncodedInstance
 from informer.models.metadata import Metadata
-from informer.models.pydantic_schemas import Field
+from informer.models.pydantic_schemas import PydanticField
 
-_STARS = "**********"
+_MASK = "**********"
 
 
-class NotForGo(NamedTuple):
-    """A timedelta, or a time without a zone, and the text that pydantic writes for it."""
+class UnreadableByGo(NamedTuple):
+    """A value that is written in a format that Go cannot parse. The encoder sends `text` and logs a warning.
+
+    Attributes:
+        value: A `timedelta`, or a `datetime` without a time zone.
+        text: The string that the class's library writes for it.
+    """
 
     value: timedelta | datetime
     text: str
 
 
 def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
-    """Return JSON values, with `Members` for each instance. Values that pydantic has no good form for stay as they are.
+    """Return the JSON value of an instance, with an `EncodedInstance` for it and for each instance nested in it.
+
+    Values that pydantic cannot serialize as Kubernetes needs them are left for the controller's encoder.
 
     Args:
-        instance: Of a model or a dataclass of pydantic.
-        exclude_none: As in pydantic.
-        is_read: The class also reads objects. pydantic reads `bytes` as their text, so only those of other classes need base64.
+        instance: An instance of a pydantic model or dataclass.
+        exclude_none: Leave out the fields that are None.
+        is_read: The class is part of an informer's model. pydantic reads a `bytes` field as the base64 string itself,
+            so such a class's bytes are already encoded. Those of other classes still need encoding.
 
     Raises:
-        TypeError: A secret would be stored as stars.
+        TypeError: A custom serializer would store asterisks in place of a secret.
     """
     cls: Any = type(instance)
-    own = getattr(instance, "model_dump", None) or partial(pydantic_schemas.adapter(cls).dump_python, instance)
-    write = partial(own, by_alias=True, exclude_none=exclude_none, round_trip=_has_json_text(cls), warnings=False)
+    written = _serialize(instance, exclude_none=exclude_none)
+    return _Annotator(pydantic_schemas.classes_in(cls), is_read).annotate(instance, written)
+
+
+def _serialize(instance: Any, *, exclude_none: bool) -> Any:
+    cls: Any = type(instance)
+    if hasattr(instance, "model_dump"):
+        dump_instance = instance.model_dump
+    else:
+        dump_instance = partial(pydantic_schemas.adapter(cls).dump_python, instance)
+    # Only a round trip writes a `pydantic.Json` field as a string. It also drops computed fields, so it is not always on.
+    write = partial(
+        dump_instance, by_alias=True, exclude_none=exclude_none, round_trip=_has_json_field(cls), warnings=False
+    )
     try:
         written = write(mode="json")
     except ValueError as error:
         if not any(cause in str(error) for cause in ("unknown type", "utf-8")):
             raise
-        written = write()  # binary data, or a class of another library: the encoder knows both
-    if _STARS in repr(written):
-        written = _revealed(write(), written, cls)
-    return _Annotator(pydantic_schemas.classes_in(cls), is_read).value(instance, written)
+        written = write(mode="python")  # it has a class of another library or binary data, which the encoder handles
+    if _MASK in repr(written):
+        return _reveal_secrets(write(mode="python"), written, cls)
+    return written
 
 
 @lru_cache(1024)
-def _has_json_text(cls: type) -> bool:
-    """True if an attribute is a `pydantic.Json`, which only a round trip writes as the text that it was."""
-    return any(one["type"] == "json" for one in pydantic_schemas.parts(pydantic_schemas.adapter(cls).core_schema))
+def _has_json_field(cls: type) -> bool:
+    return any(schema["type"] == "json" for schema in pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema))
 
 
-def _revealed(value: Any, written: Any, cls: type) -> Any:
-    """Return the JSON form of some Python values, with the secrets in place of their stars."""
-    if hasattr(value, "get_secret_value") and (written is value or written == str(value)):
+def _reveal_secrets(value: Any, written: Any, cls: type) -> Any:
+    """Return `written` with each masked secret replaced. `value` is the same data, serialized in Python mode."""
+    if _is_masked_secret(value, written):
         secret = value.get_secret_value()
-        with suppress(AttributeError, UnicodeDecodeError):
+        with suppress(AttributeError, UnicodeDecodeError):  # a str is returned as it is, and so is binary data
             return secret.decode()
         return secret
-    if isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written):
-        if isinstance(value, Mapping) and isinstance(written, dict):
-            return {key: _revealed(one, written[key], cls) for key, one in zip(written, value.values(), strict=True)}
-        if isinstance(written, list):
-            return [_revealed(one, item, cls) for one, item in zip(value, written, strict=True)]
-    if _STARS in repr(written) and value != written:
+
+    is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
+    if is_same_size and isinstance(written, list):
+        return [_reveal_secrets(item, written_item, cls) for item, written_item in zip(value, written, strict=True)]
+    if is_same_size and isinstance(value, Mapping):
+        # Entries are paired by position, because JSON mode turns keys into strings.
+        pairs = zip(written, value.values(), strict=True)
+        return {key: _reveal_secrets(item, written[key], cls) for key, item in pairs}
+
+    if _MASK in repr(written) and value != written:  # if they are equal, the user's data really has asterisks
         raise TypeError(
             f"{cls.__name__} writes a secret as stars. To fix it, let its serializer call get_secret_value()"
         )
     return written
 
 
+def _is_masked_secret(value: Any, written: Any) -> bool:
+    if not hasattr(value, "get_secret_value"):
+        return False
+    # `written` is the secret object itself if JSON mode failed. Anything else comes from a custom serializer.
+    return written is value or written == str(value)
+
+
 @frozen
 class _Annotator:
-    classes: Mapping[type, Sequence[Field]]
+    """Walks an instance together with its JSON. Where a custom serializer made them differ, the JSON is kept as it is.
+
+    Attributes:
+        classes: The attributes of each class that the instance's schema contains.
+        is_read: See `dump`.
+    """
+
+    classes: Mapping[type, Sequence[PydanticField]]
     is_read: bool
 
-    def value(self, value: Any, written: Any) -> Any:
-        """Walk an instance beside its JSON. Where a serializer has made them differ, the JSON stands."""
+    def annotate(self, value: Any, written: Any) -> Any:
         if pydantic_schemas.is_model(type(value)) and type(value).__pydantic_root_model__:
-            return self.value(value.root, written)
+            return self.annotate(value.root, written)
         match value, written:
             case Metadata(), dict():
-                return value
+                return value  # the encoder knows which of its empty fields to leave out
             case Mapping(), dict() if len(value) == len(written):
-                return {key: self.value(value.get(key), member) for key, member in written.items()}
+                return {key: self.annotate(value.get(key), item) for key, item in written.items()}
             case _, dict():
-                return self._members(value, written)
-            case AbstractSet(), list():  # in one order, or each process would write it anew
-                with suppress(TypeError):
-                    return sorted(written)
-                return sorted(written, key=partial(json.dumps, default=str))
+                return self._annotate_instance(value, written)
+            case AbstractSet(), list():
+                return _in_stable_order(written)
             case Sequence(), list() if len(value) == len(written):
-                return [*map(self.value, value, written)]
-            case timedelta(), str() if written.startswith(("P", "-P")):
-                return value if isinstance(value, Duration) else NotForGo(value, written)
+                return [*map(self.annotate, value, written)]
+            case timedelta(), str() if written.startswith(("P", "-P")):  # ISO 8601
+                return value if isinstance(value, Duration) else UnreadableByGo(value, written)
             case datetime(), str() if value.utcoffset() is None and written == value.isoformat():
-                return NotForGo(value, written)
+                return UnreadableByGo(value, written)
             case bytes(), bytes() if value != written:
-                return written.decode()
+                return written.decode()  # `Base64Bytes` in Python mode, which must not be encoded a second time
             case bytes(), str() if not self.is_read and value == written.encode():
-                return value
+                return value  # plain `bytes`, which the encoder writes as base64
         return written
 
-    def _members(self, instance: Any, written: dict[str, Any]) -> dict[str, Any]:
+    def _annotate_instance(self, instance: Any, written: dict[str, Any]) -> dict[str, Any]:
         cls: Any = type(instance)
         classes = self.classes
-        if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or under `Any`
+        if cls not in classes and pydantic_schemas.is_model(cls):  # a subclass, or the value of an `Any` field
             classes = {**pydantic_schemas.classes_in(cls), **classes}
         if cls not in classes:
             return written
-        members, below = Members(instance, written), _Annotator(classes, self.is_read)
-        was_set = getattr(instance, "model_fields_set", None)
+
+        encoded = EncodedInstance(instance, written)
+        nested = _Annotator(classes, self.is_read)
         for field in classes[cls]:
-            if (key := field.alias or field.name) not in written:
-                continue
+            key = field.alias or field.name
+            if key not in written:
+                continue  # excluded, or None in an apply
             value = getattr(instance, field.name, None)
-            members[key] = below.value(value, written[key])
+            encoded[key] = nested.annotate(value, written[key])
             if field.alias is None and (key,) not in field.read_at:
-                key = _move(members, key, field)
+                key = _move_to_validation_alias(encoded, key, field)
             if (key,) in field.read_at:
-                members.aliases[key] = [str(path[0]) for path in field.read_at if len(path) == 1]
-            if field.name not in (was_set or ()) and _is_default(value, field.schema):
-                if was_set is not None:
-                    members.unset.add(key)
-                if not value:
-                    members.empty_defaults.add(key)
-        return members
+                encoded.aliases[key] = [str(path[0]) for path in field.read_at if len(path) == 1]
+            _note_if_default(encoded, key, field, value)
+        return encoded
 
 
-def _move(members: Members, key: str, field: Field) -> str:
-    """Put the value of an attribute that has only a `validation_alias` where it is read, and return its key in `members`."""
-    *parents, last = field.read_at[0]
-    if not all(isinstance(step, str) for step in field.read_at[0]):
-        return key
-    holder: Any = members
-    value = members.pop(key)
-    if parents and value is None:
-        return key
-    for step in parents:
-        holder = holder.setdefault(step, {})
-    holder[last] = value
-    return key if parents else str(last)
+def _in_stable_order(items: list[Any]) -> list[Any]:
+    """Sort the items of a set. Their order differs between processes, so each restart would write the list again."""
+    with suppress(TypeError):
+        return sorted(items)
+    return sorted(items, key=partial(json.dumps, default=str))
+
+
+def _move_to_validation_alias(encoded: EncodedInstance, key: str, field: PydanticField) -> str:
+    """Move a value to the path from which the class reads it. Return its new key, or the old one if it is now nested.
+
+    pydantic writes a field that has only a `validation_alias` under the attribute's name, where it would not be read.
+    """
+    path = field.read_at[0]
+    if not all(isinstance(step, str) for step in path):
+        return key  # a single item of a list cannot be written
+    value = encoded.pop(key)
+    *parents, last = map(str, path)
+    if not parents:
+        encoded[last] = value
+        return last
+    if value is not None:  # None alone does not justify creating the parent objects
+        parent: Any = encoded
+        for step in parents:
+            parent = parent.setdefault(step, {})
+        parent[last] = value
+    return key
+
+
+def _note_if_default(encoded: EncodedInstance, key: str, field: PydanticField, value: Any) -> None:
+    """Record a field that the caller has left at its default."""
+    fields_set = getattr(encoded.instance, "model_fields_set", None)  # a dataclass does not record what was set
+    if fields_set is not None and field.name in fields_set:
+        return
+    if not _is_default(value, field.schema):
+        return  # for example, a default list to which the caller has appended
+    if fields_set is not None:
+        encoded.unset.add(key)
+    if not value:
+        encoded.empty_defaults.add(key)
 
 
 def _is_default(value: Any, schema: pydantic_schemas.Schema) -> bool:
-    """False also for a default that was changed in place, and for the one value of a `Literal`, which is a tag."""
-    if schema["type"] != "default" or len(schema["schema"].get("expected", ())) == 1:
+    if schema["type"] != "default":
         return False
-    with suppress(Exception):  # a factory may take arguments
-        return bool(value == (schema["default"] if "default" in schema else schema["default_factory"]()))
+    if len(schema["schema"].get("expected", ())) == 1:
+        return False  # a `Literal` with a single value is a tag, which must always be written
+    with suppress(Exception):  # a factory may need arguments
+        default = schema["default"] if "default" in schema else schema["default_factory"]()
+        return bool(value == default)
     return False

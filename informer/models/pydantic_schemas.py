@@ -1,4 +1,8 @@
-"""What pydantic has made of a class. Its core schema has the keys, types and validators, with all hints and settings resolved."""
+"""Inspect a pydantic class through its core schema, without importing pydantic unless the program uses it.
+
+The core schema is the tree of dicts from which pydantic builds its validator. Unlike the class's annotations, it has
+every hint, alias and setting already resolved. Each dict has a `type`, and wrappers keep their content in `schema`.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +16,19 @@ from informer.core.problems import Path
 
 Schema: TypeAlias = Mapping[str, Any]
 
-_DATA = {"default", "metadata", "expected", "config"}  # the members of a schema that may hold any value
+_USER_DATA = {"default", "metadata", "expected", "config"}  # entries whose content may look like a schema but is none
+_FIELD_LISTS = {"model-fields", "dataclass-args", "typed-dict"}
 
 
-class Field(NamedTuple):
-    """One attribute of a class.
+class PydanticField(NamedTuple):
+    """One attribute of a pydantic class.
 
     Attributes:
-        read_at: The places at which pydantic looks for it, in that order.
-        alias: The key under which pydantic writes it, if the class names one.
+        name: The name of the attribute.
+        schema: The schema of its value, including its default.
+        read_at: The paths at which pydantic looks for the value, in order. Only an `AliasPath` has several steps.
+        alias: The key under which pydantic writes the value, if the class names one.
+        required: The attribute has no default.
     """
 
     name: str
@@ -31,54 +39,81 @@ class Field(NamedTuple):
 
 
 def is_model(cls: object) -> bool:
-    """True for a model of pydantic 2."""
+    """Return whether `cls` is a `BaseModel` of pydantic 2."""
     return isinstance(cls, type) and hasattr(cls, "model_validate_json")
 
 
 def is_dataclass(cls: object) -> bool:
-    """True for a dataclass that pydantic has made."""
+    """Return whether `cls` itself, and not just a base of it, was decorated with `pydantic.dataclasses.dataclass`."""
     return isinstance(cls, type) and dataclasses.is_dataclass(cls) and "__pydantic_validator__" in vars(cls)
 
 
 @lru_cache(1024)
 def adapter(cls: Any) -> Any:
-    """Return pydantic's `TypeAdapter` of a class."""
+    """Return pydantic's `TypeAdapter` for a class."""
     return import_module("pydantic").TypeAdapter(cls)
 
 
-def parts(schema: Any) -> Iterator[Schema]:
-    """Yield a schema and all that are in it."""
-    if isinstance(schema, dict):
+def walk(schema: Any) -> Iterator[Schema]:
+    """Yield a schema and every schema nested in it."""
+    if isinstance(schema, list | tuple):
+        for item in schema:
+            yield from walk(item)
+    elif isinstance(schema, dict):
+        # Other dicts map names to schemas, and one of those names may be "type" or "default".
         is_schema = isinstance(schema.get("type"), str)
         if is_schema:
             yield schema
-        for key, member in schema.items():
-            if not (is_schema and key in _DATA):
-                yield from parts(member)
-    elif isinstance(schema, list | tuple):
-        for item in schema:
-            yield from parts(item)
+        for key, entry in schema.items():
+            if not (is_schema and key in _USER_DATA):
+                yield from walk(entry)
 
 
-def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[Field]:
-    """Yield the attributes in the schema of a class; none for a `RootModel`."""
-    while "schema" in schema and schema["type"] not in {"model-fields", "dataclass-args", "typed-dict"}:
+def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[PydanticField]:
+    """Yield the attributes in the schema of a class. A `RootModel` has none."""
+    while "schema" in schema and schema["type"] not in _FIELD_LISTS:  # skip the class's validators
         if schema.get("root_model"):
             return
         schema = schema["schema"]
-    declared = schema.get("fields", ())
-    for name, field in declared.items() if isinstance(declared, dict) else ((one["name"], one) for one in declared):
-        alias = field.get("validation_alias") if config.get("validate_by_alias", True) else None
-        paths = [] if alias is None else [[alias]] if isinstance(alias, str) else alias
-        read_at = [(*path,) for path in (paths if all(isinstance(one, list) for one in paths) else [paths])]
-        if not read_at or config.get("validate_by_name") or config.get("populate_by_name"):
-            read_at.append((name,))
-        required = field["schema"]["type"] != "default" and field.get("required", True) and field.get("init", True)
-        yield Field(name, field["schema"], [*dict.fromkeys(read_at)], field.get("serialization_alias"), required)
+
+    declared = schema.get("fields", {})
+    if not isinstance(declared, dict):  # a dataclass has a list
+        declared = {field["name"]: field for field in declared}
+    for name, field in declared.items():
+        read_at = _read_at(name, field, config)
+        yield PydanticField(name, field["schema"], read_at, field.get("serialization_alias"), _is_required(field))
+
+
+def _is_required(field: Schema) -> bool:
+    if field["schema"]["type"] == "default":
+        return False
+    # A TypedDict sets `required`, and a dataclass sets `init`.
+    return bool(field.get("required", True) and field.get("init", True))
+
+
+def _read_at(name: str, field: Schema, config: Mapping[str, Any]) -> list[Path]:
+    """Return the paths at which pydantic looks for an attribute."""
+    alias = field.get("validation_alias")
+    if alias is None or not config.get("validate_by_alias", True):
+        return [(name,)]
+
+    paths: list[Path]
+    if isinstance(alias, str):
+        paths = [(alias,)]
+    elif all(isinstance(choice, list) for choice in alias):  # AliasChoices
+        paths = [tuple(choice) for choice in alias]
+    else:  # AliasPath
+        paths = [tuple(alias)]
+    if config.get("validate_by_name") or config.get("populate_by_name"):  # the setting's name since and before 2.11
+        paths.append((name,))
+    return [*dict.fromkeys(paths)]
 
 
 @lru_cache(1024)
-def classes_in(cls: type) -> Mapping[type, Sequence[Field]]:
-    """Return the attributes of a class, and of each model and dataclass in it."""
-    found = (one for one in parts(adapter(cls).core_schema) if one["type"] in {"model", "dataclass"})
-    return {one["cls"]: [*fields(one, one.get("config", {}))] for one in found}
+def classes_in(cls: type) -> Mapping[type, Sequence[PydanticField]]:
+    """Return the attributes of a class, and of each model and dataclass nested in it."""
+    return {
+        schema["cls"]: [*fields(schema, schema.get("config", {}))]
+        for schema in walk(adapter(cls).core_schema)
+        if schema["type"] in {"model", "dataclass"}
+    }

@@ -1,4 +1,7 @@
-"""Tells pydantic how to read and write this library's types. Only pydantic calls it, so pydantic is no dependency."""
+"""Tell pydantic how to read and write this library's types, such as `Duration` and `Metadata`.
+
+Only pydantic's own hook, `__get_pydantic_core_schema__`, leads here, so pydantic remains an optional dependency.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +10,27 @@ from importlib import import_module
 from typing import Any
 
 OWN_TYPE = "kube_informer_type"
-"""The key under which the metadata of a schema names such a type."""
-
-
-def text_schema(cls: type, read: Callable[[Any], object]) -> Any:
-    """Return the schema of a value that is written as its `str`."""
-    return schema(cls, read, str, "str_schema")
+"""The key in a core schema's `metadata` that holds our class. It distinguishes our validators from the user's."""
 
 
 def schema(cls: type, read: Callable[[Any], object], write: Callable[[Any], object], written_as: str) -> Any:
-    """Return a core schema. `written_as` names the schema of its JSON form."""
+    """Return the pydantic core schema for one of our classes.
+
+    Args:
+        cls: The class.
+        read: Converts any input to an instance, or raises ValueError.
+        write: Converts an instance to a JSON value.
+        written_as: The name of the `pydantic_core.core_schema` function that describes that JSON value.
+    """
     core = import_module("pydantic_core").core_schema
-    # Not a plain validator, of which pydantic can make no JSON schema.
+
+    def serialize(value: object, info: Any) -> object:
+        return write(value) if info.mode_is_json() else value
+
+    # A plain validator would be simpler, but pydantic cannot generate a JSON schema for one.
     return core.no_info_wrap_validator_function(
         lambda value, _inner: read(value),
         getattr(core, written_as)(),
         metadata={OWN_TYPE: cls},
-        serialization=core.plain_serializer_function_ser_schema(
-            lambda value, info: write(value) if info.mode_is_json() else value, info_arg=True
-        ),
+        serialization=core.plain_serializer_function_ser_schema(serialize, info_arg=True),
     )

@@ -1,9 +1,14 @@
-"""`Reader`: from an object to an instance of a model, or to the problems that keep it from being one."""
+"""`Reader`: turn an object into an instance of a model, or into the list of fields that make it invalid.
+
+1. Add `apiVersion` and `kind` if the model declares them, because list items may lack them (`_with_type_meta`).
+2. Try the fast path, which is generated on first use and again whenever the slow path has learned a new key.
+3. If the fast path raises, read the object with the model's shape, which has the final word and names every problem.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Generic, TypeVar, get_origin
 
 import msgspec
@@ -11,17 +16,23 @@ import msgspec
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem
 from informer.core.resource import Resource, built_in_kind
+from informer.models.class_shape import ClassShape
 from informer.models.classes import is_generated
-from informer.models.hints import Shapes
-from informer.models.pydantic_models import Pydantic
+from informer.models.hints import ShapeBuilder
+from informer.models.pydantic_models import PydanticShape
 from informer.models.pydantic_schemas import classes_in
-from informer.models.shapes import Class
+from informer.models.shapes import Shape
 
 T = TypeVar("T")
 
 
 class UnfitError(ValueError):
-    """An object does not fit its model. The message has no value in it, since that may be a Secret's."""
+    """An object is invalid for its model. The message quotes no value, because the object may be a Secret.
+
+    Attributes:
+        model: The name of the model.
+        problems: One entry for each invalid field.
+    """
 
     def __init__(self, model: str, problems: Sequence[Problem]) -> None:
         super().__init__(f"it does not fit {model} at {problems[0].path_text or 'its root'}")
@@ -30,73 +41,82 @@ class UnfitError(ValueError):
 
 
 class ModelledObject(KubeObject, gc=False, frozen=True, eq=False):
-    """What the cache of an informer with a model keeps: the object for controllers, and its instance for readers."""
+    """The cache entry of an informer that has a model.
+
+    Listers and handlers receive `instance`. Controllers also need the object's JSON, to compare their writes with it.
+    """
 
     instance: Any = None
 
     def __reduce__(self) -> tuple[Any, tuple[object, ...]]:
+        # Pickle it as a plain KubeObject, because the user's class may not be picklable.
         return KubeObject, super().__reduce__()[1]
 
 
 class Reader(Generic[T]):
-    """Reads the objects of one resource into one model. Called as a `decode`, it returns a `ModelledObject`.
+    """Reads the objects of one resource into one model. An informer calls it as its `decode` function.
+
+    Args:
+        model: The user's class, which may have type arguments.
+        resource: The resource of the objects.
+        metadata_only: The objects are `PartialObjectMetadata`.
 
     Attributes:
-        model: The class.
-        name: The model's.
-        resource: That of the objects.
+        model: The class, without type arguments.
+        name: The name of the class, for messages.
+        resource: The resource of the objects.
 
     Raises:
-        TypeError: The model cannot work; names the attribute.
-        ValueError: It needs more than the metadata, and `metadata_only` says that the objects have no more.
+        TypeError: No object could be read into the model. The message names the attribute.
+        ValueError: `metadata_only` is set, but the model requires a field outside `metadata`.
     """
 
     def __init__(self, model: type[T], resource: Resource, *, metadata_only: bool = False) -> None:
-        self._shortcut: Callable[[bytes], T] | None = None
-        self._shapes = Shapes(self._forget_shortcut)
-        self._shape = shape = self._shapes.of_model(model)
+        self._fast_path: Callable[[bytes], T] | None = None
+        self._shapes = ShapeBuilder(self._invalidate_fast_path)
+        self._shape = self._shapes.of_model(model)
         self.model: type = get_origin(model) or model
         self.name: str = model.__name__
         self.resource = resource
+
         self._classes = {cls for cls, _ in self._shapes.classes}
-        self._classes.update(*(classes_in(one.cls) for one in self._shapes.of_pydantic.values()))
-        if isinstance(shape, Class):
-            keys = [member.key for member in shape.members]
-            required = [one.key for one in shape.members if one.must_be_there]
-        else:
-            assert isinstance(shape, Pydantic)
-            keys = [*shape.place.members]
-            required = [str(one.read_at[0][0]) for one in classes_in(shape.cls)[self.model] if one.required]
-        if metadata_only and (others := sorted({*required} - {"apiVersion", "kind", "metadata"})):
+        for shape in self._shapes.pydantic_classes.values():
+            self._classes.update(classes_in(shape.hint))
+
+        keys, required_keys = _top_level_keys(self._shape, self.model)
+        if metadata_only:
+            self._require_only_metadata(required_keys)
+        self._metadata_only = metadata_only
+        # A client's own class keeps None for a missing kind, as it does when the client reads a list.
+        self._type_meta = b"" if is_generated(model) else _type_meta(resource, keys)
+
+    def _require_only_metadata(self, required_keys: Collection[str]) -> None:
+        unavailable = {*required_keys} - {"apiVersion", "kind", "metadata"}
+        if unavailable:
             raise ValueError(
-                f"{self.name} needs {others[0]}, and with metadata_only=True the objects have only metadata"
+                f"{self.name} needs {min(unavailable)}, and with metadata_only=True the objects have only metadata"
             )
-        # Items of a built-in kind lack these in a LIST (kubernetes#3030). The clients' own classes have None there.
-        known = {"apiVersion": resource.api_version, "kind": resource.kind or built_in_kind(resource)}
-        head = {key: value for key, value in known.items() if value and key in keys and not is_generated(model)}
-        self._head, self._metadata_only = json.dumps(head)[1:-1].encode(), metadata_only
 
     def __call__(self, obj: KubeObject) -> ModelledObject:
-        """Return the object together with its instance; raises as `read`."""
+        """Return the object together with its instance.
+
+        Raises:
+            UnfitError: The object is invalid for the model.
+        """
         return ModelledObject(obj.raw, obj.name, obj.namespace, obj.uid, obj.resource_version, None, self.read(obj))
 
     def read(self, obj: KubeObject) -> T:
-        """Return a new instance.
+        """Return a new instance of the model.
 
         Raises:
-            UnfitError: The object does not fit.
+            UnfitError: The object is invalid for the model.
         """
-        raw = obj.raw
-        if (
-            self._head
-        ):  # of two equal keys the later one counts: the object's own, unless that says PartialObjectMetadata
-            own = raw.strip()[1:-1]
-            raw = b"{%b,%b}" % ((own, self._head) if self._metadata_only else (self._head, own))
-        if isinstance(self._shape, Class):
-            shortcut = self._shortcut or self._make_shortcut()
+        raw = self._with_type_meta(obj.raw) if self._type_meta else obj.raw
+        if isinstance(self._shape, ClassShape):  # a pydantic shape has a fast path of its own
+            fast_path = self._fast_path or self._generate_fast_path()
             try:
-                return shortcut(raw)
-            except Exception:  # noqa: BLE001, S110 - the shape tells what it is
+                return fast_path(raw)
+            except Exception:  # noqa: BLE001, S110 - the slow path decides whether the object is invalid
                 pass
         problems: list[Problem] = []
         instance: T = self._shape.read(raw, (), problems)
@@ -105,22 +125,50 @@ class Reader(Generic[T]):
         return instance
 
     def has(self, cls: type) -> bool:
-        """True for a class that is a part of the model."""
+        """Return whether a class is the model itself or is nested in it."""
         return cls in self._classes
 
     def spellings(self, cls: type, attribute: str) -> set[str]:
-        """Return the keys under which objects have had an attribute."""
-        shapes = (shape for (one, _), shape in self._shapes.classes.items() if one is cls) if self.has(cls) else ()
-        return {
-            key for shape in shapes for one in shape.members if one.declared.name == attribute for key in one.spellings
-        }
+        """Return the keys under which the objects read so far have had an attribute of a class."""
+        keys: set[str] = set()
+        for (shape_cls, _), shape in self._shapes.classes.items():  # a generic class has several shapes
+            if shape_cls is cls:
+                keys.update(*(field.seen_keys for field in shape.fields if field.attribute.name == attribute))
+        return keys
 
-    def _make_shortcut(self) -> Callable[[bytes], T]:
-        hint, make = self._shape.mirror({})
-        assert make is not None
-        decode = msgspec.json.Decoder(hint).decode
-        self._shortcut = lambda raw: make(decode(raw))
-        return self._shortcut
+    def _with_type_meta(self, raw: bytes) -> bytes:
+        """Splice `apiVersion` and `kind` into the JSON. If a key then occurs twice, decoders use the later value."""
+        own_fields = raw.strip()[1:-1]
+        if self._metadata_only:
+            return b"{%b,%b}" % (own_fields, self._type_meta)  # overrides the kind PartialObjectMetadata
+        return b"{%b,%b}" % (self._type_meta, own_fields)
 
-    def _forget_shortcut(self) -> None:
-        self._shortcut = None
+    def _generate_fast_path(self) -> Callable[[bytes], T]:
+        decoded_as, convert = self._shape.fast_path({})
+        assert convert is not None
+        decode = msgspec.json.Decoder(decoded_as).decode
+        self._fast_path = lambda raw: convert(decode(raw))
+        return self._fast_path
+
+    def _invalidate_fast_path(self) -> None:
+        self._fast_path = None
+
+
+def _top_level_keys(shape: Shape, model: type) -> tuple[list[str], list[str]]:
+    """Return the top-level keys that a model declares, and those of them that it requires."""
+    if isinstance(shape, ClassShape):
+        required = [field.attribute.key for field in shape.fields if field.must_be_present]
+        return [field.attribute.key for field in shape.fields], required
+    assert isinstance(shape, PydanticShape)
+    required = [str(field.read_at[0][0]) for field in classes_in(shape.hint)[model] if field.required]
+    return [*shape.root.fields], required
+
+
+def _type_meta(resource: Resource, declared_keys: Collection[str]) -> bytes:
+    """Return `apiVersion` and `kind` as JSON without the braces, as far as they are known and the model declares them.
+
+    The API server omits both from the items in a list of a built-in kind (kubernetes#3030).
+    """
+    known = {"apiVersion": resource.api_version, "kind": resource.kind or built_in_kind(resource)}
+    wanted = {key: value for key, value in known.items() if value and key in declared_keys}
+    return json.dumps(wanted)[1:-1].encode()

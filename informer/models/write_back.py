@@ -1,177 +1,300 @@
-"""Makes a write of instances change only what their author has changed.
+"""Decide which fields of an instance are sent, so that a write changes only what the caller changed.
 
-A class says less than an object: it lacks fields, adds defaults and has spellings of its own. So three JSON values are
-compared at each place: `written` is the author's, `stored` is the server's, and `read` is `stored` after a trip through the
-model. Where `written` equals `read`, the author has changed nothing. What `stored` has beyond `read`, the model does not know.
+Reading an object into a model loses information: the class omits fields, fills in defaults, and formats values in its
+own way (`60s` becomes `1m0s`). Sending the instance as it is would write all of that to the server. `WriteBack`
+therefore makes a three-way comparison at every position:
+
+- `written` is the JSON of what the caller passed.
+- `stored` is what the server has.
+- `read` is `stored` after a round trip through the model, so it has the same losses as `written`.
+
+From that it follows:
+
+1. If `written` equals `read`, the caller has not changed the value. It is either left out or sent as the server has it,
+   depending on the `WriteMode` (`_object`, `_value`).
+2. A field that is in `stored` but not in `read` is not declared by the model. A write replaces a list as a whole, so
+   such fields are copied into the list's items (`_list`, with `list_items` to pair the items).
+3. A default that the caller never set must not overwrite or remove a stored value (`_omitted_defaults`).
+4. A field is written under the key that the stored object uses for it (`_key_in`).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum, auto
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import frozen
 
 from informer.core.problems import Path
-from informer.models.list_items import continued, read_from, same
-from informer.models.members import Members
+from informer.models.encoded import EncodedInstance
+from informer.models.list_items import json_equal, pair_items, pair_with_stored
 
 UNKNOWN: Any = object()
-"""In place of `stored`, where it is not known what the server has."""
+"""Takes the place of a `stored` value that is not known, whereas None means that the server has no value."""
 
-_TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,6}))?(Z|[+-]\d\d:\d\d)")
+_MAX_LOST_FIELDS_NAMED = 10
+_TIMESTAMP = re.compile(
+    r"(?P<seconds>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(?P<fraction>\d{1,6}))?(?P<zone>Z|[+-]\d\d:\d\d)"
+)
 
 
-class Rule(Enum):
-    """What becomes of the members that the author has not changed."""
+class WriteMode(Enum):
+    """What happens to the fields that the caller has not changed."""
 
-    CHANGES = auto()  # a patch: they are left out
-    MERGE = auto()  # a patch of the status, or of an object that may have changed: they are sent, unless they are unset
-    APPLY = auto()  # they are sent as the server has them
-    ITEM = auto()  # in a list, which is replaced as a whole: as in an apply, and so are those that the model lacks
+    CHANGES = auto()
+    """A merge patch of an object whose current state is known. Unchanged fields are left out."""
+    MERGE = auto()
+    """A merge patch of the status, or of an object that may have changed. They are sent, except for unset defaults."""
+    APPLY = auto()
+    """A server-side apply, in which omitting a field gives it up. They are sent as the server has them."""
+    ITEM = auto()
+    """Inside a list, which is replaced as a whole. They are sent as in an apply, and so are undeclared fields."""
+
+
+class _Position(NamedTuple):
+    """The three values at one path. `read` is None where there is nothing to compare with."""
+
+    path: Path
+    written: Any
+    read: Any
+    stored: Any
 
 
 @frozen
 class WriteBack:
-    """Finishes one body.
+    """Produces the body of one write.
 
     Attributes:
-        was_read: Its metadata comes from the object, and not from a constructor with its defaults.
-        guess: Returns the key for a guessed one that the object does not have.
-        warn_of_lost: Gets a list, and the undeclared fields of the items that were replaced.
+        was_read: The body's metadata was read from the object, so an empty value in it was emptied on purpose.
+        guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
+        warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
     """
 
     was_read: bool
-    guess: Callable[[Members, str, Path], str]
+    guess: Callable[[EncodedInstance, str, Path], str]
     warn_of_lost: Callable[[Path, str], None]
 
-    def body(self, written: dict[str, Any], read: Any, stored: Any, rule: Rule) -> dict[str, Any]:
-        """Return what is to be sent, in JSON's own types. `read` is None if no model has read the object."""
-        return self._object(written, read, stored, (), rule, typed=False)
+    def body(self, written: dict[str, Any], read: Any, stored: Any, mode: WriteMode) -> dict[str, Any]:
+        """Return the body to send, as plain JSON values. `read` is None if no model has read the object."""
+        return self._object(_Position((), written, read, stored), mode, compare=False)
 
-    def _value(self, written: Any, read: Any, stored: Any, path: Path, rule: Rule, *, typed: bool) -> Any:
-        """`typed`: the value is inside an instance. Outside, an author's dicts and lists are sent as they are."""
-        if isinstance(written, dict):
-            rule = Rule.MERGE if rule is Rule.CHANGES and path == ("status",) else rule
-            return self._object(written, read, stored, path, rule, typed=typed)
-        if typed and stored not in (None, UNKNOWN) and read is not None and same(written, read):
-            return stored
-        if isinstance(written, list):
-            return self._list(written, read, stored, path, rule, typed=typed)
-        return micro_time(written) if typed and _is_micro_time(stored) else written
+    def _value(self, at: _Position, mode: WriteMode, *, compare: bool) -> Any:
+        """Return the JSON to send for one value.
 
-    def _object(
-        self, written: dict[str, Any], read: Any, stored: Any, path: Path, rule: Rule, *, typed: bool
-    ) -> dict[str, Any]:
-        found = stored if isinstance(stored, dict) else {}
-        if not (isinstance(read, dict) and isinstance(stored, dict) and _same_class(written, read)):
-            read = None
-        spared, result = self._spared(written, path, rule, exists=stored is not None), {}
-        if isinstance(written, Members) and rule is Rule.ITEM:  # where null removes nothing, and would be stored
-            may_be_absent = written.empty_defaults if typed or read is not None else written.unset
-            spared = {key for key in may_be_absent if written.get(key) is None and found.get(key, ...) is not None}
-        typed = read is not None and (typed or isinstance(written, Members))
-        if typed and rule is Rule.ITEM:
-            result = _undeclared(read, found)
-        for key, member in written.items():
-            if key in spared:
+        `compare` is true inside an instance that has a counterpart in `read`. Outside instances, the caller's own dicts
+        and lists are sent as they are.
+        """
+        if isinstance(at.written, dict):
+            if mode is WriteMode.CHANGES and at.path == ("status",):
+                mode = WriteMode.MERGE  # a controller owns its status, so the defaults in it are written too
+            return self._object(at, mode, compare=compare)
+        if compare and _can_send_stored(at):
+            return at.stored  # keeps the server's format, such as `60s`
+        if isinstance(at.written, list):
+            return self._list(at, mode, compare=compare)
+        if compare and _is_micro_time(at.stored):
+            return micro_time(at.written)
+        return at.written
+
+    def _object(self, at: _Position, mode: WriteMode, *, compare: bool) -> dict[str, Any]:
+        written = at.written
+        stored = at.stored if isinstance(at.stored, dict) else {}
+        read: Any = at.read if _is_comparable(at) else None
+        if mode is WriteMode.ITEM:
+            omitted = _omitted_nulls_of_item(written, stored, has_counterpart=compare or read is not None)
+        else:
+            omitted = self._omitted_defaults(at, mode)
+        if read is None:
+            compare = False
+        elif isinstance(written, EncodedInstance):
+            compare = True
+
+        result = _undeclared(read, stored) if compare and mode is WriteMode.ITEM else {}
+        for key, value in written.items():
+            if key in omitted:
                 continue
-            present = _key_in(written, found, key)
-            before, there = (read or {}).get(key), found.get(present, UNKNOWN if stored is UNKNOWN else None)
-            unchanged = typed and key in read and same(member, before) and not _newly_set(written, read, key)
-            if unchanged and rule is Rule.CHANGES and (*path, key) != ("metadata", "resourceVersion"):
-                continue
-            if unchanged and rule in {Rule.APPLY, Rule.ITEM} and there is None:  # a default, or null
-                result |= {present: None} if present and rule is Rule.ITEM else {}
-                continue
-            if present is None and isinstance(written, Members) and key in written.guessed:
-                present = self.guess(written, key, path)
-            spelt = key if present is None else present
-            result[spelt] = self._value(member, before, there, (*path, spelt), rule, typed=typed)
+            stored_key = _key_in(written, stored, key)
+            stored_value = UNKNOWN if at.stored is UNKNOWN else stored.get(stored_key)
+
+            if compare and _is_unchanged(written, read, key):
+                # An unchanged resourceVersion is still sent, because the caller included it as a precondition.
+                if mode is WriteMode.CHANGES and (*at.path, key) != ("metadata", "resourceVersion"):
+                    continue
+                if mode is WriteMode.APPLY and stored_value is None:
+                    continue  # the value is only the model's default
+                if mode is WriteMode.ITEM and stored_value is None:
+                    if stored_key:
+                        result[stored_key] = None  # the item has an explicit null, and keeps it
+                    continue
+
+            sent_key = self._new_key(written, key, at.path) if stored_key is None else stored_key
+            read_value = None if read is None else read.get(key)
+            field = _Position((*at.path, sent_key), value, read_value, stored_value)
+            result[sent_key] = self._value(field, mode, compare=compare)
         return result
 
-    def _spared(self, written: dict[str, Any], path: Path, rule: Rule, *, exists: bool) -> set[str]:
-        """Return the keys that would change or remove something although the author has not set them."""
-        if not isinstance(written, Members) or rule is Rule.ITEM:
+    def _new_key(self, written: dict[str, Any], key: str, path: Path) -> str:
+        """Return the key for a field that the stored object does not have."""
+        if isinstance(written, EncodedInstance) and key in written.guessed:
+            return self.guess(written, key, path)
+        return key
+
+    def _omitted_defaults(self, at: _Position, mode: WriteMode) -> set[str]:
+        """Return the keys that would change or remove a stored value although the caller has not set them."""
+        written = at.written
+        if not isinstance(written, EncodedInstance):
             return set()
-        spared = set()
-        if rule is not Rule.APPLY:
-            spared = {key for key in written.unset if exists or written.get(key) is None}
-        is_whole = not path and "metadata" in written and rule is not Rule.APPLY
-        if (is_whole or path == ("metadata",)) and not self.was_read:
-            spared |= written.empty_defaults
-        return spared
+        is_patch = mode is not WriteMode.APPLY
 
-    def _list(self, written: list[Any], read: Any, stored: Any, path: Path, rule: Rule, *, typed: bool) -> list[Any]:
-        found = stored if isinstance(stored, list) else []
-        before = read_from(read, found) if isinstance(read, list) else []
-        places = continued(written, [item for item, _ in before])
-        items = []
-        for n, item in enumerate(written):
-            was, there = before[places[n]] if n in places else (None, None)
-            items.append(self._value(item, was, there, (*path, n), Rule.ITEM, typed=typed))
-        if any(isinstance(item, Members) and n not in places for n, item in enumerate(written)):
-            replaced = [before[n] for n in {*range(len(before))} - {*places.values()}]
-            if read is None and rule in {Rule.CHANGES, Rule.MERGE}:  # its class is no part of a model
-                replaced = [(written[n], found[m]) for n, m in continued(written, found).items()]
-            if lost := sorted({key for was, there in replaced for key in _all_undeclared(was, there)}):
-                self.warn_of_lost(path, ", ".join(lost[:10]))
-        return items
+        omitted: set[str] = set()
+        if is_patch and at.stored is None:
+            # This part of the object is new, such as its first status, so it starts with the class's defaults.
+            omitted |= {key for key in written.unset if written.get(key) is None}
+        elif is_patch:
+            omitted |= written.unset
+
+        # `Site(metadata=Meta(labels=...))` must remove neither the finalizers nor the spec.
+        is_whole_object = not at.path and "metadata" in written
+        is_protected = at.path == ("metadata",) or (is_whole_object and is_patch)
+        if is_protected and not self.was_read:
+            omitted |= written.empty_defaults
+        return omitted
+
+    def _list(self, at: _Position, mode: WriteMode, *, compare: bool) -> list[Any]:
+        """Return the items to send, each compared with the stored item that it continues."""
+        stored = at.stored if isinstance(at.stored, list) else []
+        old_items = pair_with_stored(at.read, stored) if isinstance(at.read, list) else []
+        old_index = pair_items(at.written, [read_item for read_item, _ in old_items])
+
+        result = []
+        has_new_instance = False
+        for n, item in enumerate(at.written):
+            if n in old_index:
+                read_item, stored_item = old_items[old_index[n]]
+            else:
+                read_item = stored_item = None
+                has_new_instance |= isinstance(item, EncodedInstance)
+            position = _Position((*at.path, n), item, read_item, stored_item)
+            result.append(self._value(position, WriteMode.ITEM, compare=compare))
+
+        # Removing an item is deliberate, and so is replacing it with a dict. But a new instance may be an old item that
+        # was not recognized, and then that item's undeclared fields are lost.
+        if has_new_instance:
+            if at.read is None and mode in {WriteMode.CHANGES, WriteMode.MERGE}:
+                # The items' class is not part of a model, so nothing was copied from the stored items.
+                replaced = [(at.written[n], stored[m]) for n, m in pair_items(at.written, stored).items()]
+            else:
+                continued = {*old_index.values()}
+                replaced = [pair for m, pair in enumerate(old_items) if m not in continued]
+            self._report_lost_fields(at.path, replaced)
+        return result
+
+    def _report_lost_fields(self, path: Path, replaced: Iterable[tuple[Any, Any]]) -> None:
+        lost = sorted({name for declared, stored in replaced for name in _undeclared_paths(declared, stored)})
+        if lost:
+            self.warn_of_lost(path, ", ".join(lost[:_MAX_LOST_FIELDS_NAMED]))
 
 
-def micro_time(value: Any) -> Any:
-    """Return a time with the six digits that Kubernetes' MicroTime must have, and any other value as it is."""
-    found = _TIME.fullmatch(value) if isinstance(value, str) else None
-    return f"{found[1]}.{found[2] or '':0<6}{found[3]}" if found else value
+def _can_send_stored(at: _Position) -> bool:
+    """Return whether the caller left a value unchanged, and the server's form of it is known."""
+    if at.stored is None or at.stored is UNKNOWN:
+        return False
+    if at.read is None:
+        return False  # the model has no value here, so a None from the caller is meant to remove the stored one
+    return json_equal(at.written, at.read)
 
 
-def _is_micro_time(value: Any) -> bool:
-    found = _TIME.fullmatch(value) if isinstance(value, str) else None
-    return found is not None and len(found[2] or "") == 6
-
-
-def spellings(read: Any, stored: Any) -> Iterator[tuple[tuple[type, str], str]]:
-    """Yield, by class and guessed key, the spelling that one object has."""
-    if isinstance(read, list) and isinstance(stored, list):
-        for was, there in read_from(read, stored):
-            yield from spellings(was, there)
-    elif isinstance(read, dict) and isinstance(stored, dict):
-        for key, member in read.items():
-            if (present := _key_in(read, stored, key)) is not None:
-                if isinstance(read, Members) and key in read.guessed:
-                    yield (type(read.instance), key), present
-                yield from spellings(member, stored[present])
-
-
-def _same_class(written: dict[str, Any], read: dict[str, Any]) -> bool:
-    if not isinstance(written, Members):
+def _is_comparable(at: _Position) -> bool:
+    """Return whether `read` is an earlier state of the JSON object in `written`."""
+    if not isinstance(at.read, dict) or not isinstance(at.stored, dict):
+        return False
+    if not isinstance(at.written, EncodedInstance):
         return True
-    return isinstance(read, Members) and isinstance(written.instance, type(read.instance))
+    # If the caller has switched to another class of a union, the fields of the old class say nothing about the new one.
+    return isinstance(at.read, EncodedInstance) and isinstance(at.written.instance, type(at.read.instance))
 
 
-def _newly_set(written: dict[str, Any], read: dict[str, Any], key: str) -> bool:
-    """True if the author has set a default on purpose, here or further down."""
-    member, before = written[key], read[key]
-    if isinstance(written, Members) and isinstance(read, Members) and key in read.unset - written.unset:
-        return member is not None
-    return isinstance(member, dict) and any(_newly_set(member, before, one) for one in member)
+def _omitted_nulls_of_item(written: dict[str, Any], stored: Mapping[str, Any], *, has_counterpart: bool) -> set[str]:
+    """Return the keys of a list item that are None by default. Inside a list, null is stored and removes nothing.
+
+    In a list that no model has read, only pydantic's unset fields are left out, and the rest is sent as it was given.
+    """
+    if not isinstance(written, EncodedInstance):
+        return set()
+    defaults = written.empty_defaults if has_counterpart else written.unset
+    stored_nulls = {key for key, value in stored.items() if value is None}  # these stay as they are
+    return {key for key in defaults if written.get(key) is None} - stored_nulls
 
 
-def _key_in(members: dict[str, Any], stored: Mapping[str, Any], key: str) -> str | None:
-    if isinstance(members, Members):
-        return members.key_in(stored, key)
+def _is_unchanged(written: dict[str, Any], read: dict[str, Any], key: str) -> bool:
+    if key not in read or not json_equal(written[key], read[key]):
+        return False
+    return not _sets_default_explicitly(written, read, key)
+
+
+def _sets_default_explicitly(written: dict[str, Any], read: dict[str, Any], key: str) -> bool:
+    """Return whether the caller assigned its default to a pydantic field that the object lacks, here or further down."""
+    value = written[key]
+    if isinstance(written, EncodedInstance) and isinstance(read, EncodedInstance):
+        is_newly_set = key in read.unset and key not in written.unset
+        if is_newly_set:
+            return value is not None  # None would only remove a field that is already absent
+    if not isinstance(value, dict):
+        return False
+    return any(_sets_default_explicitly(value, read[key], inner_key) for inner_key in value)
+
+
+def _key_in(encoded: dict[str, Any], stored: Mapping[str, Any], key: str) -> str | None:
+    """Return the key under which `stored` has the field `key` of `encoded`, or None if it lacks that field."""
+    if isinstance(encoded, EncodedInstance):
+        return encoded.key_in(stored, key)
     return key if key in stored else None
 
 
-def _undeclared(read: dict[str, Any], stored: Mapping[str, Any]) -> dict[str, Any]:
+def _undeclared(read: Any, stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the stored fields that the model dropped when it read the object."""
     declared = {_key_in(read, stored, key) for key in read}
-    return {key: member for key, member in stored.items() if key not in declared}
+    return {key: value for key, value in stored.items() if key not in declared}
 
 
-def _all_undeclared(read: Any, stored: Any) -> Iterator[str]:
-    if isinstance(read, Members) and isinstance(stored, dict):
-        yield from _undeclared(read, stored).keys() - read.left_out
-        for key, member in read.items():
-            yield from (f"{key}.{one}" for one in _all_undeclared(member, stored.get(key)))
+def _undeclared_paths(encoded: Any, stored: Any) -> Iterator[str]:
+    """Yield the dotted path of each stored field that the class of an instance, or a nested class, does not declare."""
+    if isinstance(encoded, EncodedInstance) and isinstance(stored, dict):
+        yield from _undeclared(encoded, stored).keys() - encoded.left_out
+        for key, value in encoded.items():
+            yield from (f"{key}.{inner}" for inner in _undeclared_paths(value, stored.get(key)))
+
+
+def spellings(read: Any, stored: Any) -> Iterator[tuple[tuple[type, str], str]]:
+    """Yield `((class, guessed key), stored key)` for each attribute in one object whose class names no key for it."""
+    if isinstance(read, list) and isinstance(stored, list):
+        for read_item, stored_item in pair_with_stored(read, stored):
+            yield from spellings(read_item, stored_item)
+    elif isinstance(read, dict) and isinstance(stored, dict):
+        for key, value in read.items():
+            stored_key = _key_in(read, stored, key)
+            if stored_key is None:
+                continue
+            if isinstance(read, EncodedInstance) and key in read.guessed:
+                yield (type(read.instance), key), stored_key
+            yield from spellings(value, stored[stored_key])
+
+
+def micro_time(value: Any) -> Any:
+    """Pad a timestamp to the six fractional digits that `metav1.MicroTime` requires. Return other values unchanged."""
+    match = _match_timestamp(value)
+    if match is None:
+        return value
+    fraction = (match["fraction"] or "").ljust(6, "0")
+    return f"{match['seconds']}.{fraction}{match['zone']}"
+
+
+def _is_micro_time(value: Any) -> bool:
+    match = _match_timestamp(value)
+    return match is not None and len(match["fraction"] or "") == 6
+
+
+def _match_timestamp(value: Any) -> re.Match[str] | None:
+    return _TIMESTAMP.fullmatch(value) if isinstance(value, str) else None

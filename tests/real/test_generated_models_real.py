@@ -23,7 +23,7 @@ from prometheus_client import CollectorRegistry
 from informer import InformerOptions, Resource
 from informer.controller import Context, Manager
 from informer.core.problems import Path as Place
-from informer.models.members import fold
+from informer.models.spelling import fold
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, shared_files
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]

@@ -17,9 +17,9 @@ from informer.core.objects import KubeObject
 from informer.core.problems import Path, path_text
 from informer.core.resource import Resource, built_in_kind
 from informer.models import write_back
-from informer.models.members import Members
+from informer.models.encoded import EncodedInstance
 from informer.models.reader import Reader, UnfitError
-from informer.models.write_back import Rule, WriteBack
+from informer.models.write_back import WriteBack, WriteMode
 
 _log = logging.getLogger("informer.models")
 
@@ -127,7 +127,7 @@ class BodyMaker:
             # A child that is made anew for each apply is to have exactly what its body says.
             if not self.applies or target.uid in (metadata.get("uid"), own and own.uid):
                 read = self._read(self.resource, target, classes)
-        rule = Rule.APPLY if self.applies else Rule.CHANGES if is_current else Rule.MERGE
+        rule = WriteMode.APPLY if self.applies else WriteMode.CHANGES if is_current else WriteMode.MERGE
         was_read = read is not None and self._was_read(written, read)
         plain = WriteBack(was_read, self._guess, self._warn_of_lost).body(written, read, stored, rule)
         for reference in _references(plain):
@@ -147,8 +147,8 @@ class BodyMaker:
     def _was_read(self, written: dict[str, Any], read: dict[str, Any]) -> bool:
         """True for the run's own instance, and for metadata that has all which only the server sets."""
         instance, metadata, before = self.own.instance if self.own else None, _metadata(written), _metadata(read)
-        if not (isinstance(metadata, Members) and isinstance(before, Members)):
-            is_own = isinstance(written, Members) and written.instance is instance
+        if not (isinstance(metadata, EncodedInstance) and isinstance(before, EncodedInstance)):
+            is_own = isinstance(written, EncodedInstance) and written.instance is instance
             return is_own or (bool(metadata.get("uid")) and metadata.get("uid") == before.get("uid"))
         if metadata.instance is getattr(instance, "metadata", None):
             return metadata.get("name") == before.get("name")
@@ -156,7 +156,7 @@ class BodyMaker:
         is_alike = type(metadata.instance) is type(before.instance)
         return has_all and is_alike and bool(metadata.get("uid")) and metadata["uid"] == before.get("uid")
 
-    def _guess(self, members: Members, key: str, path: Path) -> str:
+    def _guess(self, members: EncodedInstance, key: str, path: Path) -> str:
         """Return the key for an attribute that the object does not have yet. Its neighbours do not decide that."""
         cls, name = type(members.instance), members.guessed[key]
         seen = {reader: reader.spellings(cls, name) for reader in self._readers}

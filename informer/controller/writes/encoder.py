@@ -23,11 +23,11 @@ from informer.core.problems import Path, path_text
 from informer.models import pydantic_json
 from informer.models.classes import camel, empty_defaults, is_generated
 from informer.models.duration import Duration
-from informer.models.members import Members
+from informer.models.encoded import EncodedInstance
+from informer.models.leaves import is_leaf
 from informer.models.metadata import Metadata
-from informer.models.pydantic_json import NotForGo
-from informer.models.pydantic_models import keeps_own_rules
-from informer.models.quantity import Quantity
+from informer.models.pydantic_json import UnreadableByGo
+from informer.models.pydantic_models import is_handled_by_pydantic
 
 
 class _ClientObject(Protocol):
@@ -51,7 +51,7 @@ _NOT_FINITE = "NaN or infinite, which JSON does not have. To fix it, leave it ou
 
 @attrs.define
 class Encoder:
-    """Makes a deep copy that has only JSON's own types, with `Members` for each instance.
+    """Makes a deep copy that has only JSON's own types, with `EncodedInstance` for each instance.
 
     Attributes:
         api: The client, which is asked about values of other types.
@@ -89,11 +89,11 @@ class Encoder:
                 return int(value)
             case float():
                 return float(value) if math.isfinite(value) else self._only_applied(None, path, _NOT_FINITE)
-            case Members():
+            case EncodedInstance():
                 self.classes.add(type(value.instance))
                 value.update({key: self.plain(member, (*path, key)) for key, member in value.items()})
                 return value
-            case NotForGo():
+            case UnreadableByGo():
                 self.warn(path, _TIMEDELTA if isinstance(value.value, timedelta) else _NO_ZONE)
                 return value.text
             case Mapping():
@@ -107,7 +107,7 @@ class Encoder:
                 return sorted(self.plain([*value], path), key=json.dumps)  # enums and instances have no order
             case Duration() if problem := duration_problem(str(value)):
                 return self._refuse(path, problem)
-            case Duration() | Quantity():
+            case _ if is_leaf(value):
                 return str(value)
             case timedelta():
                 return self._only_applied(_in_iso(value).text, path, _TIMEDELTA)
@@ -133,10 +133,10 @@ class Encoder:
         cls = type(value)
         if is_generated(cls):
             declared = {cls.attribute_map[name]: getattr(value, name) for name in cls.openapi_types}
-            members = Members(value, {key: member for key, member in declared.items() if member is not None})
+            members = EncodedInstance(value, {key: member for key, member in declared.items() if member is not None})
             members.left_out = declared.keys() - members.keys()
             return members
-        if keeps_own_rules(cls) and (self.is_read(cls) or not hasattr(cls, "to_dict")):
+        if is_handled_by_pydantic(cls) and (self.is_read(cls) or not hasattr(cls, "to_dict")):
             return pydantic_json.dump(value, exclude_none=self.applies, is_read=self.is_read(cls))
         if attrs.has(cls) or dataclasses.is_dataclass(cls):
             return self._as_model(value) if self._is_model(cls) else self._by_names(value, path)
@@ -161,7 +161,7 @@ class Encoder:
         if isinstance(written, list | tuple):
             tag = [*written[: cls.__struct_config__.tag is not None]]
             return [*tag, *values][: len(written)]
-        members, empty = Members(value, written), empty_defaults(value)
+        members, empty = EncodedInstance(value, written), empty_defaults(value)
         members.left_out = {*cls.__struct_encode_fields__} - written.keys()
         for name, key, member in zip(cls.__struct_fields__, cls.__struct_encode_fields__, values, strict=True):
             if key in members:
@@ -173,14 +173,14 @@ class Encoder:
                 del members[key]
         return self._without_absent(members) if self._is_model(cls) else members
 
-    def _without_absent(self, members: Members) -> Members:
+    def _without_absent(self, members: EncodedInstance) -> EncodedInstance:
         """None removes a member in a patch. An apply does that by leaving it out, and its null may be refused."""
         for key in [key for key, member in members.items() if member is None and self.applies]:
             del members[key]
         return members
 
-    def _as_model(self, value: Any) -> Members:
-        members, empty = Members(value), empty_defaults(value)
+    def _as_model(self, value: Any) -> EncodedInstance:
+        members, empty = EncodedInstance(value), empty_defaults(value)
         for one in _fields(value):
             named, member = one.metadata.get("json"), getattr(value, one.name, None)
             if (one.init or named or not one.name.startswith("_")) and member is not msgspec.UNSET:
@@ -190,12 +190,12 @@ class Encoder:
                 members.guessed |= {} if named else {key: one.name}
         return self._without_absent(members)
 
-    def _by_names(self, value: Any, path: Path) -> Members:
+    def _by_names(self, value: Any, path: Path) -> EncodedInstance:
         cls, keys = type(value), {one.name: one.metadata.get("json") for one in _fields(value)}
         if attrs.has(cls):  # as msgspec writes these
             names = {**keys, **getattr(value, "__dict__", {})}
             keys = {name: keys.get(name) for name in names if keys.get(name) or not name.startswith("_")}
-        members, empty = Members(value), empty_defaults(value)
+        members, empty = EncodedInstance(value), empty_defaults(value)
         for name, key in keys.items():
             if (member := getattr(value, name, msgspec.UNSET)) is not msgspec.UNSET:
                 members[key or name] = member
@@ -220,8 +220,8 @@ def _fields(value: Any) -> Any:
     return attrs.fields(type(value)) if attrs.has(type(value)) else dataclasses.fields(value)
 
 
-def _in_iso(value: timedelta) -> NotForGo:
-    return NotForGo(value, msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds)))
+def _in_iso(value: timedelta) -> UnreadableByGo:
+    return UnreadableByGo(value, msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds)))
 
 
 def _with_timedeltas(value: Any, spell: Callable[[timedelta], object]) -> Any:

@@ -1,0 +1,136 @@
+"""The shape of a JSON object that becomes an instance of a class. pydantic classes are in `pydantic_models` instead.
+
+1. Split the object, and find the key of each attribute (`KeyMatcher.match`).
+2. Read each value with the attribute's shape. Null counts as absent, as in Go (`_read_arguments`).
+3. Call the constructor, which runs the class's own validators.
+4. If the constructor raises, find the field that caused it, so that the problem has a path (`_find_culprit`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from attrs import define
+from msgspec import Raw
+
+from informer.core.problems import Path, Problem
+from informer.models import decode_errors
+from informer.models.expected import MISSING, object_problem
+from informer.models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
+from informer.models.keys import Field, KeyMatcher
+from informer.models.shapes import NULL, FastPaths, Shape, split_object, without_null
+
+
+@define(eq=False)
+class ClassShape(Shape):
+    """A JSON object that becomes an instance of a class.
+
+    Attributes:
+        construct: Creates the instance from keyword arguments.
+        fields: The attributes. They are added after the shape is created, because they may refer to this shape.
+        matcher: None for a class of a Kubernetes client, whose keys come from the API's schema and are always right.
+    """
+
+    construct: Callable[..., Any]
+    fields: list[Field]
+    matcher: KeyMatcher | None
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        found = self._decode(split_object, raw, path, problems)
+        if found is None:
+            return None
+        keys = self.matcher.match(found) if self.matcher else {field: field.attribute.key for field in self.fields}
+
+        problems_before = len(problems)
+        arguments = self._read_arguments(found, keys, path, problems)
+        if len(problems) > problems_before:
+            return None
+
+        try:
+            return self.construct(**arguments)
+        except (MemoryError, RecursionError):
+            raise  # these are no verdict of a validator, and the caller reports them differently
+        except Exception as error:  # noqa: BLE001 - a validator of the class may raise anything
+            reason = decode_errors.describe_rejection(error)
+            culprit = self._find_culprit(error, arguments)
+            if culprit is None:
+                problems.append(object_problem(raw, path, reason))
+            else:
+                key = keys[culprit]
+                problems.append(culprit.shape.expected.problem(bytes(found.get(key, b"")), (*path, key), reason))
+            return None
+
+    def _read_arguments(
+        self, found: Mapping[str, Raw], keys: Mapping[Field, str], path: Path, problems: list[Problem]
+    ) -> dict[str, Any]:
+        """Return the constructor's arguments. An absent or null field is left out, so that it gets its default."""
+        arguments: dict[str, Any] = dict.fromkeys(self._none_by_default())
+        for field, key in keys.items():
+            raw = bytes(found.get(key, b""))
+            if raw == NULL and field.must_be_present:
+                raw = field.shape.empty or NULL  # Go writes an empty list or map as null
+            if raw not in {b"", NULL}:
+                arguments[field.argument] = field.shape.read(raw, (*path, key), problems)
+            elif field.must_be_present:
+                problems.append(field.shape.expected.problem(raw, (*path, key), MISSING))
+        return arguments
+
+    def _none_by_default(self) -> list[str]:
+        """Return the arguments that have no default but accept None. Like a Go pointer, such a field may be absent."""
+        return [field.argument for field in self.fields if field.attribute.required and field.shape.nullable]
+
+    def _find_culprit(self, error: Exception, arguments: Mapping[str, Any]) -> Field | None:
+        """Return the field that made the constructor raise `error`, or None if no single field did."""
+        passed = [field for field in self.fields if field.argument in arguments]
+        for field in passed:
+            if _own_validator_raises(field, arguments, error):
+                return field
+        # A validator of the whole class, such as `__post_init__`, names no field. Try each field's default instead.
+        optional = [field for field in passed if not field.attribute.required]
+        suspects = [field for field in optional if self._constructs_without(field, arguments)]
+        return suspects[0] if len(suspects) == 1 else None
+
+    def _constructs_without(self, field: Field, arguments: Mapping[str, Any]) -> bool:
+        try:
+            self.construct(**{name: value for name, value in arguments.items() if name != field.argument})
+        except Exception:  # noqa: BLE001 - a validator of the class may raise anything
+            return False
+        return True
+
+    def fast_path(self, visited: FastPaths) -> FastPath:  # noqa: D102
+        if self in visited:
+            return visited[self]
+        # While the fields are visited, a class that contains itself finds this entry, which leads to the slow path.
+        visited[self] = super().fast_path(visited)
+        if not all(can_be_struct_key(field.fast_key) for field in self.fields):
+            return visited[self]
+
+        fields = [_fast_field(field, visited) for field in self.fields]
+        if self.matcher:
+            struct = struct_type(fields, [*self.matcher.ignored_keys], forbid_unknown=True)
+        else:
+            struct = struct_type(fields, [], forbid_unknown=False)
+        visited[self] = FastPath(struct, generate_builder(fields, self.construct, self._none_by_default()))
+        return visited[self]
+
+
+def _own_validator_raises(field: Field, arguments: Mapping[str, Any], error: Exception) -> bool:
+    """Return whether the converter or validator of this one attribute raises the same error. Only attrs has those."""
+    if field.attribute.validate is None:
+        return False
+    try:
+        field.attribute.validate(arguments)
+    except Exception as again:  # noqa: BLE001 - a validator may raise anything
+        return decode_errors.describe(again) == decode_errors.describe(error)
+    return False
+
+
+def _fast_field(field: Field, visited: FastPaths) -> FastField:
+    on_present = None
+    if field.attribute.key_is_derived and field.fast_key not in field.seen_keys:
+        # An object with the expected key never reaches the matcher, so the fast path has to record that key.
+        on_present = partial(field.seen_keys.add, field.fast_key)
+    value = without_null(field.shape).fast_path(visited)  # the generated code handles null itself
+    return FastField(field.fast_key, field.argument, value, field.must_be_present, on_present)

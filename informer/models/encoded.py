@@ -1,0 +1,48 @@
+"""`EncodedInstance`: a model instance converted to JSON, with the facts about its keys that a write needs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from informer.models.spelling import fold, nearest_first
+
+
+class EncodedInstance(dict[str, Any]):
+    """The JSON fields of one instance. The encoder creates it, and `write_back` decides which fields are sent.
+
+    Attributes:
+        instance: The instance that was encoded.
+        unset: The keys that still have their default because the caller never set them. Only pydantic records that.
+        empty_defaults: The keys whose value and whose default are both None or empty.
+        left_out: The keys that the class declares but omitted from the JSON of this instance.
+        guessed: The attribute name for each key that was derived from that name, because the class names no key.
+        aliases: For a key, all the keys from which pydantic reads the same attribute.
+    """
+
+    def __init__(self, instance: object, fields: Mapping[str, Any] | Iterable[tuple[str, Any]] = ()) -> None:
+        super().__init__(fields)
+        self.instance = instance
+        self.unset: set[str] = set()
+        self.empty_defaults: set[str] = set()
+        self.left_out: Collection[str] = ()
+        self.guessed: dict[str, str] = {}
+        self.aliases: dict[str, Sequence[str]] = {}
+
+    def key_in(self, stored: Mapping[str, Any], key: str) -> str | None:
+        """Return how the stored object spells `key`, or None if the object lacks that field.
+
+        The precedence is the same as when the object is read: a spelling that has a value wins over one that is null.
+        """
+        if stored.get(key) is not None:
+            return key
+        for spelling in self._other_spellings(stored, key):
+            if stored.get(spelling) is not None:
+                return spelling
+        return key if key in stored else None
+
+    def _other_spellings(self, stored: Mapping[str, Any], key: str) -> Sequence[str]:
+        if key not in self.guessed:
+            return self.aliases.get(key, ())
+        unclaimed = (other for other in stored if other not in self)  # the rest belong to other attributes
+        return nearest_first(key, (other for other in unclaimed if fold(other) == fold(key)))

@@ -1,0 +1,93 @@
+"""Leaf types: Python classes for values that Kubernetes stores as formatted strings, such as `10m` or `500Mi`.
+
+A leaf type is declared once, with the `leaf_type` decorator. Every path that reads or writes values looks it up here:
+
+- An attribute, a list item or a map value is read by `LeafType.read`, through `shapes.Leaf`.
+- A pydantic class reads and writes the value with the core schema that the decorator adds to the class.
+- The encoder of writes asks `is_leaf`, and sends `str(value)`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any, Protocol, Self, TypeVar
+
+from informer.checks.field_checks import FieldCheck
+from informer.codec.raw_json import decode_json
+from informer.models import pydantic_types
+
+_MAX_CACHED_BYTES = 64
+
+
+class LeafValue(Protocol):
+    """The methods that a leaf class implements, in addition to a `__str__` that returns its stored form."""
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Parse the content of a JSON string or the literal of a JSON number. Raise ValueError if it is invalid."""
+
+    @classmethod
+    def _from_python(cls, value: object) -> Self:
+        """Convert a value that pydantic received, from JSON or in a constructor. Raise ValueError if it is invalid."""
+
+
+_LeafClass = TypeVar("_LeafClass", bound=type[LeafValue])
+
+
+class LeafType:
+    """The declaration of one leaf type.
+
+    Attributes:
+        cls: The class of the values.
+        check: Decides which JSON values are valid, and describes them for error messages. Its path is not used.
+    """
+
+    def __init__(self, cls: type[LeafValue], check: FieldCheck) -> None:
+        self.cls = cls
+        self.check = check
+        # Most objects repeat the same few values, and parsing one takes about 8 µs.
+        self._read_cached = lru_cache(256)(self._read)
+
+    def read(self, raw: bytes) -> tuple[object, str | None]:
+        """Return `(value, None)` for valid JSON, and otherwise `(None, reason)`."""
+        return self._read_cached(raw) if len(raw) < _MAX_CACHED_BYTES else self._read(raw)
+
+    def _read(self, raw: bytes) -> tuple[object, str | None]:
+        reason = self.check.rule(raw)
+        if reason:
+            return None, reason
+        # A number is passed on as its literal, because a float would round it.
+        text = decode_json(raw) if raw.startswith(b'"') else raw.decode()
+        return self.cls.parse(text), None
+
+
+_declared: dict[object, LeafType] = {}
+
+
+def leaf_type(check: FieldCheck) -> Callable[[_LeafClass], _LeafClass]:
+    """Declare the decorated class as a leaf type. Its instances must be immutable, because objects share them.
+
+    Args:
+        check: The check that accepts exactly the JSON values that the class can parse.
+    """
+
+    def pydantic_schema(cls: Any, _source: object, _handler: object) -> Any:
+        return pydantic_types.schema(cls, read=cls._from_python, write=str, written_as="str_schema")
+
+    def declare(cls: _LeafClass) -> _LeafClass:
+        _declared[cls] = LeafType(cls, check)
+        cls.__get_pydantic_core_schema__ = classmethod(pydantic_schema)  # type: ignore[attr-defined]
+        return cls
+
+    return declare
+
+
+def find(hint: object) -> LeafType | None:
+    """Return the declaration of a leaf class, or None for any other type hint."""
+    return _declared.get(hint) if isinstance(hint, type) else None
+
+
+def is_leaf(value: object) -> bool:
+    """Return whether a value is an instance of a leaf class, or of a subclass of one."""
+    return any(base in _declared for base in type(value).__mro__)

@@ -1,0 +1,86 @@
+"""Convert pydantic's validation errors into problems whose paths exist in the object.
+
+The `loc` of an error is not a JSON path. It includes the name of the branch at each union, every branch of a union
+reports errors of its own, and a validator may have moved a value. `locate` therefore walks down the nodes, the JSON and
+the locations together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeAlias
+
+from informer.codec import fields
+from informer.core.problems import Path, Problem
+from informer.models.expected import MISSING, UNSPECIFIED
+from informer.models.pydantic_nodes import Node
+
+ErrorDetails: TypeAlias = Mapping[str, Any]
+"""One entry of `ValidationError.errors()`."""
+
+
+class PendingError(NamedTuple):
+    """An error, with the steps of its location that have not been followed yet."""
+
+    remaining: Path
+    details: ErrorDetails
+
+
+def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -> Iterator[Problem]:
+    """Yield the problems for the errors at or below one position, whose JSON is `raw`."""
+    if node.is_union:
+        errors = _errors_of_likeliest_branch(errors)
+    own_errors = [error.details for error in errors if not error.remaining]
+    errors_by_step = _by_next_step(errors)
+    children = _children(raw) if errors_by_step else {}
+
+    for step, below in errors_by_step.items():
+        child = node.fields.get(str(step)) or node.item or Node(UNSPECIFIED)
+        if _is_missing_field(below[0]) and raw.startswith(b"{"):
+            yield child.expected.problem(children.get(step, b""), (*path, step), MISSING)
+        elif step in children:
+            yield from locate(child, below, children[step], (*path, step))
+        else:  # a validator created this field, so the nearest real position is blamed
+            own_errors.append(below[0].details)
+
+    if own_errors:
+        quoted = raw if path else b""  # the root object is too large to be quoted
+        yield node.expected.problem(quoted, path, _reason(own_errors[0], raw, path))
+
+
+def _errors_of_likeliest_branch(errors: Sequence[PendingError]) -> Sequence[PendingError]:
+    """Choose the branch that the object meant: one that accepted the value's type, and then found the fewest errors."""
+
+    def rank(branch: Sequence[PendingError]) -> tuple[bool, int]:
+        rejected_the_type = not any(error.remaining for error in branch)
+        return rejected_the_type, len(branch)
+
+    # An error of the union itself, such as an unknown tag, has no branch.
+    return min(_by_next_step(errors).values(), key=rank, default=errors)
+
+
+def _by_next_step(errors: Sequence[PendingError]) -> Mapping[str | int, Sequence[PendingError]]:
+    groups: dict[str | int, list[PendingError]] = {}
+    for remaining, details in errors:
+        if remaining:
+            groups.setdefault(remaining[0], []).append(PendingError(remaining[1:], details))
+    return groups
+
+
+def _children(raw: bytes) -> Mapping[Any, bytes]:
+    """Return the values in a JSON object by key, or those in an array by index."""
+    if raw.startswith(b"{"):
+        return fields.object_members(raw)
+    if raw.startswith(b"["):
+        return dict(enumerate(fields.list_elements(raw)))
+    return {}
+
+
+def _is_missing_field(error: PendingError) -> bool:
+    return error.details["type"] == "missing" and not error.remaining
+
+
+def _reason(error: ErrorDetails, raw: bytes, path: Path) -> str:
+    if raw == b"null" and isinstance(path[-1], str):
+        return MISSING  # a null field counts as absent, but a null list item does not
+    return str(error["msg"]).removeprefix("Value error, ")

@@ -1,0 +1,100 @@
+"""Normalize an object's JSON before pydantic validates it, so that pydantic follows the rules of Go's decoder.
+
+- Null means the same as absent. It is removed, kept, or replaced by an empty list or map, as each field requires.
+- Unknown fields are ignored, so they are removed for a class that forbids them.
+- Values are not coerced. That cannot be arranged by editing the JSON, so values that pydantic might coerce are only
+  collected here, and `pydantic_models` checks them with pydantic's strict mode.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+
+import msgspec
+from attrs import Factory, define
+from msgspec import Raw
+
+from informer.core.problems import Path
+from informer.models.fast_path import RAW_NULL
+from informer.models.pydantic_nodes import Node
+from informer.models.pydantic_precheck import Precheck
+from informer.models.shapes import MAX_PROBLEMS, split_object
+from informer.models.spelling import fold, warn_of_missed_key
+
+MAX_SUSPECTS = 3 * MAX_PROBLEMS
+"""How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""
+
+_split_array = msgspec.json.Decoder(list[Raw]).decode
+
+
+@define(eq=False)
+class Normalizer:
+    """Normalizes the JSON of one object.
+
+    Attributes:
+        precheck: Is told about the undeclared keys that were found.
+        rejected_keys: The undeclared keys that pydantic has rejected in an earlier attempt. They are removed.
+        suspects: The values found so far that pydantic might coerce, by path.
+    """
+
+    precheck: Precheck
+    rejected_keys: AbstractSet[object] = frozenset()
+    suspects: dict[Path, object] = Factory(dict)
+
+    def normalize(self, node: Node, raw: Raw, path: Path) -> Raw:
+        """Return the normalized JSON of one value. It is encoded again only if something in it has changed."""
+        first_byte = bytes(memoryview(raw)[:1])
+        if first_byte == b"[" and node.item:
+            items = _split_array(raw)
+            new_items = [self.normalize(node.item, item, (*path, n)) for n, item in enumerate(items)]
+            return raw if new_items == items else Raw(msgspec.json.encode(new_items))
+        if first_byte == b"{" and _has_rules_for_keys(node):
+            fields = split_object(raw)
+            new_fields = self._normalize_fields(node, fields, path)
+            return raw if new_fields == fields else Raw(msgspec.json.encode(new_fields))
+        self._note_if_suspect(node, raw, path)
+        return raw
+
+    def _note_if_suspect(self, node: Node, raw: Raw, path: Path) -> None:
+        if not node.uncoerced_types or len(self.suspects) >= MAX_SUSPECTS:
+            return
+        value = json.loads(bytes(raw))
+        if type(value) not in node.uncoerced_types:  # not `isinstance`, because a bool is an int in Python
+            self.suspects[path] = value
+
+    def _normalize_fields(self, node: Node, found: Mapping[str, Raw], path: Path) -> dict[str, Raw]:
+        kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
+        for key, raw in found.items():
+            value_node = node.fields.get(key, node.item)
+            if value_node is None:
+                self._note_undeclared(node, key)
+                if not (node.forbids_unknown and key in self.rejected_keys):
+                    kept[key] = raw
+            elif raw != RAW_NULL:
+                kept[key] = self.normalize(value_node, raw, (*path, key))
+            elif (replacement := _replacement_for_null(node, key, value_node)) is not None:
+                kept[key] = replacement
+        return kept
+
+    def _note_undeclared(self, node: Node, key: str) -> None:
+        declared_key = node.unwarned_keys.pop(fold(key), None)
+        if declared_key is not None:
+            warn_of_missed_key(*node.attributes[declared_key], declared_key, key)
+        self.precheck.ignore(node, key)
+
+
+def _has_rules_for_keys(node: Node) -> bool:
+    return bool(node.item or node.fields or node.forbids_unknown)
+
+
+def _replacement_for_null(node: Node, key: str, value_node: Node) -> Raw | None:
+    """Return the JSON that pydantic gets for a null field, or None if the field is to be removed."""
+    if key not in node.fields:  # a value in a map
+        return RAW_NULL if value_node.nullable else None
+    if key in node.drop_if_null:
+        return None
+    if value_node.empty and not value_node.nullable:
+        return Raw(value_node.empty)  # Go writes an empty list or map as null
+    return RAW_NULL  # pydantic either accepts it, or reports the required field
