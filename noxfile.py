@@ -113,6 +113,13 @@ def real(session: nox.Session) -> None:
 
 
 @nox.session
+def nodes(session: nox.Session) -> None:
+    """Deployments and drains on your own cluster with real kubelets. tests/nodes/conftest.py says how to name it."""
+    _install(session, "tests")
+    _pytest(session, "tests/nodes", *NO_HANGS)
+
+
+@nox.session
 def package(session: nox.Session) -> None:
     """Install from a wheel, an sdist and a git URL; run the demo and, on a cluster as for `real`, the README's operator."""
     _install(session, "tests")
