@@ -7,7 +7,7 @@ import gzip
 import socket
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
@@ -61,8 +61,10 @@ def answer(megabytes: int, *, compressed: bool, announced: bool) -> bytes:
 
 
 @contextmanager
-def proxy(tls: ssl.SSLContext, megabytes: int, *, compresses: bool, announced: bool) -> Iterator[str]:
-    """In a thread, so that it writes and closes while the loop is busy."""
+def proxy(
+    tls: ssl.SSLContext, megabytes: int, *, compresses: bool, announced: bool, meet: Callable[[], object] = lambda: None
+) -> Iterator[str]:
+    """In a thread, so that it writes and closes while the loop is busy. It calls `meet` before and after each close."""
 
     def serve() -> None:
         with suppress(OSError):
@@ -70,8 +72,10 @@ def proxy(tls: ssl.SSLContext, megabytes: int, *, compresses: bool, announced: b
                 with tls.wrap_socket(listener.accept()[0], server_side=True) as connection, suppress(OSError):
                     compressed = b"gzip" in connection.recv(65_536) and compresses
                     connection.sendall(answer(megabytes, compressed=compressed, announced=announced))
+                    meet()
                     connection.setblocking(False)
                     connection.unwrap()
+                meet()
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=serve)
@@ -121,11 +125,22 @@ async def test_every_page_arrives(
 
 
 @adjustable
-async def test_a_larger_page_without_notice(tls: ssl.SSLContext) -> None:
+async def test_a_larger_page_without_notice(tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch) -> None:
     """When a page is larger than is read ahead, and nothing says that the connection will end, a second attempt should succeed."""
-    with proxy(tls, 20, compresses=True, announced=False) as url:
+    read, barrier = Body.read, threading.Barrier(2, timeout=60)
+
+    # The source learns from a broken page. If the proxy closed too late, the first page would not break, and the second
+    # attempt would be unprepared. So each connection ends between the headers and the first read of the body.
+    async def read_after_close(body: Body) -> bytes:
+        if not body.size:
+            barrier.wait()
+            barrier.wait()
+        return await read(body)
+
+    monkeypatch.setattr(Body, "read", read_after_close)
+    with proxy(tls, 20, compresses=True, announced=False, meet=barrier.wait) as url:
         async with closing_sockets(), own_client(url) as api:
             source = ApiListerWatcher(api, WIDGETS)
-            with suppress(ApiError):
+            with pytest.raises(ApiError, match="the connection broke"):
                 await count(source)
             assert await count(source) == 20 * ITEMS_PER_MB
