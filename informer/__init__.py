@@ -10,7 +10,7 @@ from informer import _moved, checks
 from informer.cache.handlers import Registration
 from informer.cache.lister import Index, Lister
 from informer.checks.field_checks import Check, FieldCheck
-from informer.client.connection import connect
+from informer.client.connection import connect, connect_from_data
 from informer.client.connection.errors import ConfigError
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.client.shard import Shard
@@ -114,6 +114,7 @@ __all__ = [
     "Withheld",
     "checks",
     "connect",
+    "connect_from_data",
     "liveness",
     "readiness",
     "scan",

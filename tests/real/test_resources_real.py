@@ -10,7 +10,7 @@ from tests.docs.pages import page, tables
 from tests.real.clusters import Cluster
 
 
-@pytest.mark.real_time
+@pytest.mark.real
 @pytest.mark.one_client
 async def test_constants_match_discovery(cluster: Cluster, serves_core: bool) -> None:
     """When a server has a stable built-in kind that can be listed, a constant should describe it, and the reverse."""

@@ -7,14 +7,15 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING
 
 from informer.client.connection.errors import ConfigError
 
 if TYPE_CHECKING:
     from informer.client.connection.client import ConnectedClient
+    from informer.client.connection.kubeconfig import KubeContext
 
 
 @asynccontextmanager
@@ -40,14 +41,68 @@ async def connect(
     Raises:
         ConfigError: There is no configuration, or it cannot be used.
     """
-    # 0.3 s and 72 MB, which `import informer` must not take.
-    from informer.client.connection.client import ConnectedClient  # noqa: PLC0415
+    # These imports take 0.3 s and 72 MB, which `import informer` must not pay.
     from informer.client.connection.kubeconfig import find_context  # noqa: PLC0415
 
     path = None if kubeconfig is None else os.fspath(kubeconfig)
+    async with _open_client(lambda: find_context(path, context)) as api:
+        yield api
+
+
+def connect_from_data(
+    kubeconfig: bytes | str,
+    context: str | None = None,
+    *,
+    allow_exec: bool = False,
+    allow_auth_provider: bool = False,
+    allow_files: bool = False,
+) -> AbstractAsyncContextManager[ConnectedClient]:
+    """Open a client from the content of a kubeconfig, such as one that was read from a Secret.
+
+    ```python
+    content = base64.b64decode(secret["data"]["value"])
+    async with informer.connect_from_data(content) as api:
+        nodes = await CoreV1Api(api).list_node()
+    ```
+
+    The kubeconfig is treated as untrusted. By default it cannot run programs or read local files, and its server only
+    receives the credentials that the kubeconfig itself contains. Nothing is written to disk. The kubeconfig still chooses
+    the server and the proxy, so it can direct requests to any address that this process can reach.
+
+    Args:
+        kubeconfig: The kubeconfig's YAML or JSON.
+        context: The name of the context to use. The default is the kubeconfig's `current-context`.
+        allow_exec: Allow an `exec` plugin. The kubeconfig can then run any program with this process's privileges.
+        allow_auth_provider: Allow an `auth-provider`. Renewed OIDC tokens are kept in memory only. The `gcp` provider
+            runs a program, so it also needs `allow_exec`.
+        allow_files: Allow fields that name local files, such as `tokenFile`. The kubeconfig can then send any readable
+            token to its server. Relative paths start at the working directory.
+
+    Returns:
+        An asynchronous context manager that yields the same kind of client as `connect`.
+
+    Raises:
+        ConfigError: On entering the block, if the kubeconfig cannot be used or needs something that is not allowed.
+    """
+
+    # A closure keeps the content out of the local variables that error trackers record with a traceback.
+    def find() -> KubeContext:
+        from informer.client.connection.in_memory import find_context_in  # noqa: PLC0415 - as in `connect`
+
+        return find_context_in(
+            kubeconfig, context, allow_exec=allow_exec, allow_auth_provider=allow_auth_provider, allow_files=allow_files
+        )
+
+    return _open_client(find)
+
+
+@asynccontextmanager
+async def _open_client(find_context: Callable[[], KubeContext]) -> AsyncIterator[ConnectedClient]:
+    from informer.client.connection.client import ConnectedClient  # noqa: PLC0415 - as in `connect`
+
     async with AsyncExitStack() as stack:
         try:
-            api = ConnectedClient(find_context(path, context))
+            api = ConnectedClient(find_context())
             stack.push_async_callback(api.close)
             await api.log_in()
         except ConfigError as error:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 from kubernetes_asyncio.client import ApiClient, Configuration
 
-from informer.client.connection.kubeconfig import Context
+from informer.client.connection.kubeconfig import KubeContext
 from informer.client.connection.login import Login
 from informer.client.connection.tokens import basic
 from informer.client.http import redirects
@@ -25,7 +25,7 @@ class ConnectedClient(ApiClient):
         namespace: That of the context or the pod, or `default`.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: KubeContext) -> None:
         configuration = Configuration()
         self._login = Login(context, configuration)
         super().__init__(configuration)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -31,6 +31,8 @@ _NAME_KEYS = ("name", "cluster", "user", "namespace", "current-context")
 TEXT_KEYS = (*_NAME_KEYS, "token", "username", "password", "args", "value", "client-id", "client-secret")
 """These are text even without quotes: `namespace: 2024`, or an AWS account that begins with a zero."""
 _MAX_FILE_BYTES = 16 << 20
+_NO_FILE = ""
+"""Stands for the path of a kubeconfig in memory."""
 # A pipe can be read only once. A second connection would find it empty and, in a pod, go to another cluster.
 _pipes: dict[tuple[str, int], bytes] = {}
 
@@ -47,7 +49,7 @@ class Entry(Fields):
 
     Attributes:
         title: Such as `user admin`.
-        file: The absolute path of the file that defines it.
+        file: The absolute path of the file that defines it. It is empty for a kubeconfig in memory.
     """
 
     title: str = ""
@@ -58,9 +60,19 @@ class Entry(Fields):
         """Its name in the file."""
         return self.title.partition(" ")[2]
 
+    @property
+    def in_memory(self) -> bool:
+        """Whether the entry comes from a kubeconfig in memory, whose credentials must never be written to disk."""
+        return self.file == _NO_FILE
+
+    @property
+    def location(self) -> str:
+        """The entry and its kubeconfig, for messages."""
+        return f"{self.title} in {_source(self.file)}"
+
     def error(self, problem: str, *also: type[Exception]) -> ConfigError:
         """Make an error that says where to look."""
-        return config_error(f"{self.title} in {self.file}: {problem}", *also)
+        return config_error(f"{self.location}: {problem}", *also)
 
     def resolve(self, path: str) -> str:
         """Return a path as an absolute one; a relative one starts at the folder of this entry's file."""
@@ -147,7 +159,7 @@ _F = TypeVar("_F", bound=Fields)
 
 
 @frozen
-class Context:
+class KubeContext:
     """A cluster and one user of it.
 
     Attributes:
@@ -175,7 +187,27 @@ class Kubeconfig:
     """
 
     def __init__(self, paths: Sequence[str]) -> None:
-        loaded = {str(Path(path).absolute()): _load(path) for path in paths}
+        self._merge({str(Path(path).absolute()): _load(path) for path in paths})
+
+    @classmethod
+    def in_memory(cls, content: object) -> Kubeconfig:
+        """Parse the content of one kubeconfig, without reading any file."""
+        source = _source(_NO_FILE)
+        if not isinstance(content, bytes | str):
+            problem = f"{source} is of type {type(content).__name__}; pass its YAML or JSON as bytes or str"
+            raise config_error(problem, TypeError)
+        if len(content) > _MAX_FILE_BYTES:
+            raise config_error(f"{source} is larger than {_MAX_FILE_BYTES >> 20} MiB; check its origin", ValueError)
+        parsed = _parse(content, source)
+        if isinstance(parsed, str):
+            fix = "pass its content and not a path, and decode the base64 of a Secret's data first"
+            raise config_error(f"{source} is not a kubeconfig: {parsed}; {fix}")
+        kubeconfig = cls(())
+        kubeconfig._merge({_NO_FILE: parsed})
+        return kubeconfig
+
+    def _merge(self, loaded: Mapping[str, _File | str | None]) -> None:
+        """Take the results of `_load`, by path."""
         self.files = {path: file for path, file in loaded.items() if isinstance(file, _File)}
         self.current = next((file.current_context for file in self.files.values() if file.current_context), None)
         self.ignored = [
@@ -192,12 +224,14 @@ class Kubeconfig:
         """Return the names of all clusters, users or contexts."""
         return sorted({name for file in self.files.values() for name, _ in file.entries(kind) if name})
 
-    def context(self, name: str | None) -> Context:
+    def context(self, name: str | None) -> KubeContext:
         """Return a context with its cluster and its user."""
         entry = None if name is None else self._find("context", name, _ContextEntry)
         if entry is None:
             missing = f"context {name}" if name else "current-context"
-            raise config_error(f"{os.pathsep.join(self.files)} has no {missing}; {self._choices('context')}")
+            raise config_error(
+                f"{os.pathsep.join(map(_source, self.files))} has no {missing}; {self._choices('context')}"
+            )
         cluster = self._find("cluster", entry.cluster, Cluster)
         if cluster is None:
             problem = f"there is no cluster {entry.cluster}" if entry.cluster else "cluster is not set"
@@ -205,7 +239,8 @@ class Kubeconfig:
         user = self.user(entry.user)
         missing_user = entry.user if user is None else None
         user = user or User(entry.title, entry.file)
-        return Context(name, entry.namespace, cluster, user, tuple(self.files), missing_user)
+        files = tuple(path for path in self.files if path != _NO_FILE)
+        return KubeContext(name, entry.namespace, cluster, user, files, missing_user)
 
     def user(self, name: str) -> User | None:
         """Return a user, if there is one of that name."""
@@ -213,7 +248,7 @@ class Kubeconfig:
 
     def _find(self, kind: _Kind, name: str, form: type[_E]) -> _E | None:
         for path, file in self.files.items():
-            where = f"{kind} {name} in {path}"
+            where = f"{kind} {name} in {_source(path)}"
             found = [content for one, content in file.entries(kind) if one == name]
             if any(other != found[0] for other in found):
                 raise config_error(f"{where}: it is defined twice; remove or rename one")
@@ -227,7 +262,7 @@ class Kubeconfig:
         return f"choose one of: {', '.join(names[:20])}{more}" if names else f"add a {kind}, or use another kubeconfig"
 
 
-def find_context(path: str | None, name: str | None) -> Context:
+def find_context(path: str | None, name: str | None) -> KubeContext:
     """Return the context that kubectl would use with `--kubeconfig path --context name`."""
     paths = default_paths() if path is None else [os.path.expanduser(path)]  # noqa: PTH111 - Path's raises without a home
     kubeconfig = Kubeconfig(paths)
@@ -259,7 +294,7 @@ def default_paths() -> list[str]:
     return [os.path.expanduser(path) for path in value.split(os.pathsep) if path]  # noqa: PTH111 - as above
 
 
-def _service_account() -> Context:
+def _service_account() -> KubeContext:
     from kubernetes_asyncio.config import incluster_config  # noqa: PLC0415 - 0.3 s; the official client has no need of it
 
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT")
@@ -275,7 +310,7 @@ def _service_account() -> Context:
     where = ("the service account", str(token.parent))
     server = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
     cluster = Cluster(*where, server=server, certificate_authority=str(incluster_config.SERVICE_CERT_FILENAME))
-    return Context(None, namespace or "default", cluster, User(*where, token_file=str(token)))
+    return KubeContext(None, namespace or "default", cluster, User(*where, token_file=str(token)))
 
 
 def _load(path: str) -> _File | str | None:
@@ -288,13 +323,18 @@ def _load(path: str) -> _File | str | None:
         return error.strerror
     except (OSError, ValueError) as error:
         raise config_error(_cannot_read("the kubeconfig", _show(path), error), _kind(error)) from None
+    return _parse(text, path)
+
+
+def _parse(text: bytes | str, source: str) -> _File | str:
+    """Return a parsed kubeconfig, or the reason why the text is not a kubeconfig. `source` names it in errors."""
     try:
         content = _normalize(kube_yaml.load(text, TEXT_KEYS) or {})
     except (ValueError, RecursionError) as error:
-        raise config_error(f"{path} is not YAML: {error}; fix or replace it", ValueError) from None
+        raise config_error(f"{source} is not YAML: {error}; fix or replace it", ValueError) from None
     if not isinstance(content, dict):
         return "it holds no mapping"
-    file = _convert(content, _File, path)
+    file = _convert(content, _File, source)
     return "its kind is not Config" if file == _File() and content.get("kind", "Config") != "Config" else file
 
 
@@ -331,6 +371,10 @@ def _read(path: str) -> bytes:
     if stat.S_ISFIFO(status.st_mode):
         _pipes[key] = content
     return content
+
+
+def _source(path: str) -> str:
+    return path or "the kubeconfig in memory"
 
 
 def _show(path: str, resolved: str = "") -> str:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from informer.client.connection import oidc, route
 from informer.client.connection.errors import ConfigError
 from informer.client.connection.identity import Credentials, fetch_credentials, impersonation_headers
-from informer.client.connection.kubeconfig import Cluster, Context, Kubeconfig, User, digest
+from informer.client.connection.kubeconfig import Cluster, Kubeconfig, KubeContext, User, digest
 from informer.client.connection.tls import Pem, Tls, read_authority
 from informer.client.connection.tokens import claims
 from informer.core.tasks import create_task
@@ -38,7 +38,7 @@ class Login:
         ConfigError: The context cannot be used.
     """
 
-    def __init__(self, context: Context, configuration: Any) -> None:
+    def __init__(self, context: KubeContext, configuration: Any) -> None:
         self.server = route.find_server(context.cluster)
         self.proxy = route.find_proxy(context.cluster)
         self.impersonation = impersonation_headers(context.user)
@@ -160,6 +160,8 @@ class Login:
 
     def _read_kubeconfig_again(self, *, needed: bool) -> None:
         """Take a new authority for the same server, and the secrets of a new login if they are `needed` or come with it."""
+        if not self._context.files:  # A service account, or a kubeconfig in memory.
+            return
         before, self._digest = self._digest, digest(self._context.files)
         needed &= not self.credentials.from_plugin
         if before == self._digest and not needed:

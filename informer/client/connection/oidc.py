@@ -91,7 +91,7 @@ async def _renew_to_the_end(user: User, until: float) -> dict[str, str]:
 
 async def _renew(user: User, until: float) -> dict[str, str]:
     config, in_file = _config(user), _read_again(user)
-    if _is_same_login(config, in_file):  # another is neither used nor overwritten
+    if in_file and _is_same_login(config, in_file):  # another is neither used nor overwritten
         config = in_file
     chain = _chains.setdefault(_key(user, config), _Chain())
     config = _keep(user, config | chain.newest)
@@ -103,6 +103,9 @@ async def _renew(user: User, until: float) -> dict[str, str]:
             new = await issuer.refresh(user, config)
     except TimeoutError:
         raise user.error(f"the issuer gave no answer within {_SECONDS:g} s; check idp-issuer-url", OSError) from None
+    if user.in_memory and not chain.newest and new.get("refresh-token") not in {None, config["refresh-token"]}:
+        text = "the issuer has replaced the refresh-token, and only this process has the new one; log in again after a restart"
+        _log.warning("%s", user.error(text))
     config = _keep(user, config | new)
     chain.newest = {name: config[name] for name in _TOKENS if name in config}
     _chains[_key(user, config)] = chain
@@ -114,6 +117,8 @@ async def _renew(user: User, until: float) -> dict[str, str]:
 
 async def _store(user: User, chain: _Chain) -> None:
     """Write the newest tokens into the kubeconfig, if that has older ones of the same chain."""
+    if user.in_memory:
+        return
     in_file = _read_again(user)
     problem = "" if in_file else _NOT_IN_FILE
     if _chains.get(_key(user, in_file)) is chain and in_file != in_file | chain.newest:
@@ -134,6 +139,8 @@ def _key(user: User, config: Mapping[str, str]) -> int:
 
 def _read_again(user: User) -> dict[str, str]:
     """Return the provider's fields as the kubeconfig has them now."""
+    if user.in_memory:
+        return {}
     with suppress(ConfigError):
         if now := Kubeconfig([user.file]).user(user.name):
             return _config(now)

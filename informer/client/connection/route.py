@@ -31,7 +31,7 @@ def find_server(cluster: Cluster) -> URL:
 def find_proxy(cluster: Cluster) -> URL | None:
     """Return the cluster's `proxy-url`, or else the environment's proxy; None for a direct connection."""
     if cluster.proxy_url:
-        return _parse_proxy(f"{cluster.title} in {cluster.file}: proxy-url", cluster.proxy_url)
+        return _parse_proxy(f"{cluster.location}: proxy-url", cluster.proxy_url)
     return proxy_of_environment(find_server(cluster))
 
 

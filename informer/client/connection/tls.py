@@ -9,8 +9,8 @@ import ssl
 import sys
 import tempfile
 import weakref
-from collections.abc import Mapping
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -71,7 +71,7 @@ class Tls:
 
     Attributes:
         pems: The authority, the client's certificate and its key.
-        paths: The same as files, which is all that `ssl` and a client's `Configuration` take.
+        paths: The same as files, for `ssl` and a client's `Configuration`. All are None for a kubeconfig in memory.
         context: For new connections.
         close: Deletes those of the files that are temporary.
     """
@@ -83,8 +83,11 @@ class Tls:
         # Not `create_default_context`: since Python 3.13 it demands key identifiers, which EKS clusters from before 2020 lack.
         self.context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Go, the authority need not be a root
+        self._in_memory = cluster.in_memory
+        self.paths: list[str | None] = [None, None, None]
         try:
-            self.paths = [pem.path or self._write(pem) if pem else None for pem in self.pems]
+            if not self._in_memory:
+                self.paths = [pem.path or self._write(pem) if pem else None for pem in self.pems]
             self._verify_server(cluster, authority)
             if certificate:
                 self._identify_client(certificate, key)
@@ -106,15 +109,23 @@ class Tls:
             self.context.load_default_certs()
         else:
             try:
-                self.context.load_verify_locations(self.paths[0])
-            except OSError:
+                if self._in_memory:
+                    self.context.load_verify_locations(cadata=authority.content.decode("ascii", errors="ignore"))
+                else:
+                    self.context.load_verify_locations(self.paths[0])
+            except (OSError, ValueError):
                 problem = f"{authority.name} holds no PEM certificate; get it again"
                 raise cluster.error(problem, ssl.SSLError) from None
 
     def _identify_client(self, certificate: Pem, key: Pem | None) -> None:
         try:
-            # Without a password OpenSSL would ask for one at the terminal, and stop the event loop.
-            self.context.load_cert_chain(str(self.paths[1]), self.paths[2], password=b"")
+            with ExitStack() as pipes:
+                certificate_path, key_path = self.paths[1:]
+                if self._in_memory:
+                    certificate_path = pipes.enter_context(_piped(certificate))
+                    key_path = pipes.enter_context(_piped(key or certificate))  # One PEM may contain both.
+                # Without a password OpenSSL would ask for one at the terminal, and stop the event loop.
+                self.context.load_cert_chain(str(certificate_path), key_path, password=b"")
         except OSError:
             problem = f"{certificate.name} has no key; set client-key or client-key-data"
             if key:
@@ -148,6 +159,29 @@ class Tls:
         self._temporary.callback(_delete, Path(name), os.getpid())
         self._temporary.callback(os.close, descriptor)
         return descriptor, Path(name)
+
+
+@contextmanager
+def _piped(pem: Pem) -> Iterator[str]:
+    """Yield a path from which the PEM can be read once, and that is backed by a pipe and not by a file.
+
+    `ssl` can only load a client certificate from a path. Unlike `memfd_create`, pipes also exist on macOS and in every
+    build of Python.
+    """
+    if not Path("/dev/fd").is_dir():
+        raise pem.entry.error(f"{pem.name} cannot be loaded from memory on a system without /dev/fd; use a token")
+    reader, writer = os.pipe()
+    try:
+        try:
+            os.set_blocking(writer, False)  # Nobody reads yet, so a full pipe would block forever.
+            written = os.write(writer, pem.content)
+        finally:
+            os.close(writer)
+        if written < len(pem.content):
+            raise pem.entry.error(f"{pem.name} is larger than {written} bytes; remove what does not belong to it")
+        yield f"/dev/fd/{reader}"
+    finally:
+        os.close(reader)
 
 
 def _delete(path: Path, owner: int) -> None:

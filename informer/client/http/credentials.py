@@ -18,7 +18,7 @@ from informer.client.http.api_client import connected_session
 from informer.client.http.tracebacks import without_credentials
 
 if TYPE_CHECKING:
-    from informer.client.connection.kubeconfig import Context
+    from informer.client.connection.kubeconfig import KubeContext
 
 REFRESH_SECONDS = 60.0
 """Seconds that a function of the caller may take for a fresh token."""
@@ -85,7 +85,7 @@ async def _fetch_token(server: str, refused: str) -> str:
     return token
 
 
-def _find_context(server: str, refused: str) -> Context:
+def _find_context(server: str, refused: str) -> KubeContext:
     """Return a context with the only user of a server that the refused token can be from."""
     from informer.client.connection.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
 

@@ -1,0 +1,216 @@
+"""`connect_from_data`: an untrusted kubeconfig runs nothing, reads nothing, and leaves nothing on disk."""
+
+# ruff: noqa: ASYNC240 - the files are what is tested
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import ssl
+import tempfile
+import traceback
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kubernetes_asyncio.client import Configuration
+
+from informer import ApiError, ApiListerWatcher, ConfigError, ListOptions, connect_from_data
+from informer.client.http.single_request import request
+from informer.resources import PODS
+from informer.testing import FakeApiServer
+from tests.kubeconfigs import NOWHERE, Plugin, data, isolate, write
+from tests.oidc import Provider, serving
+from tests.security.tls import Authority, tls_front
+
+
+def content(cluster: dict[str, Any] | None = None, **user: object) -> str:
+    """Return a kubeconfig with one context."""
+    return json.dumps(
+        {
+            "clusters": [{"name": "c", "cluster": {"server": NOWHERE} | (cluster or {})}],
+            "users": [{"name": "me", "user": user}],
+            "contexts": [{"name": "me", "context": {"cluster": "c", "user": "me", "namespace": "shop"}}],
+            "current-context": "me",
+        }
+    )
+
+
+@pytest.fixture(autouse=True)
+def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
+    """The home and working directory. Creating a temporary file fails."""
+    isolate(monkeypatch, tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    return tmp_path
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    return Authority.create(tmp_path_factory.mktemp("memory") / "authority")
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([PODS]) as server:
+        yield server
+
+
+async def failure(kubeconfig: Any, **allowed: bool) -> str:
+    """Return the message of the ConfigError, whose traceback must have no secret in the library's variables."""
+    with pytest.raises(ConfigError) as caught:
+        async with connect_from_data(kubeconfig, **allowed):
+            pass
+    error = caught.value
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__) if frame.f_code.co_filename != __file__]
+    assert "s3cret" not in f"{error} {[frame.f_locals for frame in frames]}"
+    assert (error.__cause__, error.__context__) == (None, None)
+    assert "the kubeconfig in memory" in str(error)
+    return str(error)
+
+
+@pytest.mark.parametrize("together", [False, True])
+async def test_a_client_certificate(server: FakeApiServer, authority: Authority, home: Path, together: bool) -> None:
+    """When the kubeconfig has a client certificate, it should be presented without any file or leaked descriptor."""
+    issued = authority.issue("tenant")
+    user = {"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)}
+    if together:
+        user = {
+            "client-certificate-data": base64.b64encode(issued.cert.read_bytes() + issued.key.read_bytes()).decode()
+        }
+    async with tls_front(server.url, authority.server_context()) as front:
+        kubeconfig = content({"server": front.url, "certificate-authority-data": data(authority.root.cert)}, **user)
+        descriptors = len([*Path("/dev/fd").iterdir()])
+        async with connect_from_data(kubeconfig.encode()) as api:
+            assert len([*Path("/dev/fd").iterdir()]) <= descriptors
+            assert (api.context, api.namespace, api.configuration.key_file) == ("me", "shop", None)
+            await request(api, "GET", "/api", timeout=60)
+        assert front.peers == ["tenant"]
+    assert [*home.iterdir()] == []
+
+
+async def test_another_authority(server: FakeApiServer, authority: Authority, home: Path) -> None:
+    """When the server's certificate is not from the kubeconfig's CA, no request should reach the server."""
+    other = Authority.create(home / "other")
+    async with tls_front(server.url, authority.server_context(demand=False)) as front:
+        kubeconfig = content({"server": front.url, "certificate-authority-data": data(other.root.cert)}, token="s3cret")
+        async with connect_from_data(kubeconfig) as api:
+            with pytest.raises(ApiError, match="CERTIFICATE_VERIFY_FAILED"):
+                await request(api, "GET", "/api", timeout=60)
+    assert server.requests == []
+
+
+@pytest.mark.parametrize(
+    ("cluster", "user", "argument"),
+    [
+        ({"certificate-authority": "ca.crt"}, {}, "allow_files"),
+        ({}, {"client-certificate": "a.crt"}, "allow_files"),
+        ({}, {"client-key": "a.key"}, "allow_files"),
+        ({}, {"tokenFile": "token"}, "allow_files"),
+        ({}, {"exec": {"apiVersion": "v1", "command": "true"}}, "allow_exec"),
+        ({}, {"auth-provider": {"name": "oidc"}}, "allow_auth_provider"),
+        ({}, {"auth-provider": {"name": "oidc", "config": {"idp-certificate-authority": "ca.crt"}}}, "allow_files"),
+        ({}, {"auth-provider": {"name": "gcp", "config": {"cmd-path": "true"}}}, "allow_exec"),
+    ],
+)
+async def test_rejected_fields(cluster: dict[str, Any], user: dict[str, Any], argument: str) -> None:
+    """When a field reaches beyond the kubeconfig, only its own argument should allow it, whatever else is allowed."""
+    others = dict.fromkeys({"allow_files", "allow_exec", "allow_auth_provider"} - {argument}, True)
+    kubeconfig = content(cluster, token="s3cret", **user)
+    assert f"pass {argument}=True" in await failure(kubeconfig, **others)
+    assert "pass allow_" in await failure(kubeconfig)
+
+
+@pytest.mark.real_time
+async def test_an_exec_plugin(server: FakeApiServer, home: Path) -> None:
+    """When the kubeconfig has an exec plugin, it should run only if that is allowed."""
+    plugin = Plugin(home / "plugin", token="s3cret")
+    kubeconfig, server.tokens = content({"server": server.url}, **plugin.user), {"s3cret"}
+    await failure(kubeconfig)
+    assert plugin.calls == []
+    async with connect_from_data(kubeconfig, allow_exec=True) as api:
+        await request(api, "GET", "/api", timeout=60)
+
+
+async def test_an_allowed_file(server: FakeApiServer, home: Path) -> None:
+    """When files are allowed, a relative path should start at the working directory."""
+    (home / "token").write_text("s3cret")
+    server.tokens = {"s3cret"}
+    async with connect_from_data(content({"server": server.url}, tokenFile="token"), allow_files=True) as api:
+        await request(api, "GET", "/api", timeout=60)
+
+
+@pytest.mark.real_time
+async def test_oidc(authority: Authority, home: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """When OIDC is allowed, the tokens should be renewed in memory, also for a later client, with one warning."""
+    issued, tls = authority.issue("issuer", names="DNS:localhost"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(issued.cert, issued.key)
+    root = data(authority.root.cert)
+    async with serving(Provider(lifetime=1), tls) as provider:
+        user = provider.user(**{"idp-certificate-authority-data": root})
+        kubeconfig = content({"server": provider.url, "certificate-authority-data": root}, **user)
+        for _ in range(2):
+            async with connect_from_data(kubeconfig, allow_auth_provider=True) as api:
+                await request(api, "GET", "/api", timeout=60)
+    assert len(provider.received) == len(set(provider.received)) >= 2
+    assert ["only this process has the new one" in text for text in caplog.messages] == [True]
+    assert "s3cret" not in caplog.text
+    assert [*home.iterdir()] == []
+
+
+@pytest.mark.parametrize("user", [{}, {"token": "wrong"}])
+async def test_no_ambient_credentials(
+    server: FakeApiServer, home: Path, monkeypatch: pytest.MonkeyPatch, user: dict[str, str]
+) -> None:
+    """When the server responds with 401, it should never be sent a credential that this process has from elsewhere."""
+    write(home / ".kube/config", server.url, me={"token": "ambient"})
+    (home / ".netrc").write_text("default login me password ambient")
+    default = Configuration(api_key={"BearerToken": "Bearer ambient"})
+    monkeypatch.setattr(Configuration, "_default", default)
+    server.tokens, received = {"ambient"}, set()
+
+    async def note(exchange: Any, proceed: Any) -> None:
+        received.add(exchange.bearer_token or "")
+        await proceed()
+
+    server.faults.add(lambda _: True, note, times=None)
+    async with connect_from_data(content({"server": server.url}, **user)) as api:
+        for _ in range(2):
+            with pytest.raises(ApiError, match="401"):
+                await request(api, "GET", "/api", timeout=60)
+            with pytest.raises(ApiError, match="401"):
+                await ApiListerWatcher(api, PODS).list(ListOptions())
+            await asyncio.sleep(120)
+    assert received == {user.get("token", "")}
+
+
+JUNK = base64.b64encode(b"s3cret").decode()
+
+
+@pytest.mark.parametrize(
+    ("kubeconfig", "message"),
+    [
+        ("", "has no current-context"),
+        (None, "is of type NoneType"),
+        ({"token": "s3cret"}, "is of type dict"),
+        ("/etc/s3cret.yaml", "pass its content and not a path"),
+        (base64.b64encode(content(token="s3cret").encode()), "decode the base64"),
+        ("token: [s3cret", "is not YAML"),
+        (b"token: s3cret\xff", "has no current-context"),
+        ("token: s3cret\ud800", "is not YAML"),
+        pytest.param(b"#" * (17 << 20), "larger than 16 MiB", id="large"),
+        (content(token="s3cret\nmore"), "line break"),
+        (content(token=["s3cret"]), "expected str"),
+        (content({"certificate-authority-data": JUNK}), "holds no PEM certificate"),
+        (content(**{"client-certificate-data": JUNK, "client-key-data": JUNK}), "not a PEM certificate"),
+        pytest.param(content(**{"client-certificate-data": JUNK * 200_000}), "is larger than", id="large certificate"),
+    ],
+    ids=lambda value: value if isinstance(value, str) and value.isascii() and len(value) < 30 else "",
+)
+async def test_bad_content(home: Path, monkeypatch: pytest.MonkeyPatch, kubeconfig: Any, message: str) -> None:
+    """When the content is unusable, the error should say why, quote no secret, and use no other cluster instead."""
+    write(home / ".kube/config")
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    assert message in await failure(kubeconfig)
