@@ -470,3 +470,13 @@ async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServ
     found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
     assert "in front, as in VALUE1=...; VALUE2=...; and run:" in found.out
     assert "10Gi for bytes" in found.out
+
+
+async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -> None:
+    """When a patch would need a pipeline, the table should show kubectl edit, and the JSON report keep the patch."""
+    server.create(NODEPOOLS, pool("bad", 5))
+    arguments = ("scan", "nodepools", "-A", "--check", "string:spec.nodeDrainTimeout")
+    table = (await cli(*arguments)).out
+    assert f"correct spec.nodeDrainTimeout with:\n  kubectl edit {NODEPOOLS} bad -n clusters\n" in table
+    assert "VALUE=" not in table
+    assert (await cli(*arguments, "-o", "json")).json["bad"][0]["commands"][0].startswith("kubectl patch ")

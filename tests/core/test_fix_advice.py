@@ -1,0 +1,105 @@
+"""The fix command that a person is shown, beside the one that a script gets."""
+
+from __future__ import annotations
+
+import json
+import random
+import shlex
+from typing import Any
+
+import pytest
+
+from informer import KubeObject, Problem, Resource, checks
+from informer.checks.by_name import CheckOption
+from informer.core import fix_commands
+from tests.core.test_fix_commands import DRAIN, Shell, entry, new_values, shell
+
+__all__ = ["shell"]
+
+EDIT = "kubectl edit nodepools.v1beta1.hypershift.openshift.io pool-a -n clusters"
+
+
+def problems(check: checks.Check, spec: Any) -> list[Problem]:
+    return [*check(KubeObject(json.dumps({"metadata": {"name": "x"}, "spec": spec}).encode(), "x"))]
+
+
+@pytest.mark.parametrize(
+    ("check", "spec", "typed", "sent"),
+    [
+        (checks.of_type("spec.a", "enum", allow=["On", "1"]), {"a": "on"}, "1", "1"),
+        (checks.of_type("spec.a[*]", "enum", allow=["On", "a b"]), {"a": ["on"]}, "On", "On"),
+        (checks.duration("spec.a", allow=["Never"]), {"a": "1"}, "Never", "Never"),
+        (checks.of_type("spec.a", "integer"), {"a": "3"}, "3", 3),
+        (checks.of_type("spec.a", "array"), {"a": "b"}, '["b"]', ["b"]),
+    ],
+)
+def test_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
+    """When no valid value needs escaping, it should show a patch without a pipeline that does what the script's does."""
+    invalid = entry(*problems(check, spec))
+    (shown,) = fix_commands.advice(invalid).commands
+    assert fix_commands.advice(invalid).sentence() == f"To fix it, run: {shown}"
+    assert ("sed" in shown, "--patch" in shown) == (False, False)
+    assert shell.paste(shown)[0] is None
+    for command in (shown, *invalid.fix_commands()):
+        assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
+
+
+@pytest.mark.parametrize(
+    ("check", "spec", "field"),
+    [
+        (checks.of_type("spec.a", "string"), {"a": 5}, "spec.a"),
+        (checks.int_or_string("spec.a"), {"a": True}, "spec.a"),
+        (checks.of_type("spec.a", "enum", allow=["On", 'say "on"']), {"a": "on"}, "spec.a"),
+        (checks.duration("spec.a", allow=["a\\b"]), {"a": "1"}, "spec.a"),
+        (checks.of_type("spec.a[*]", "integer"), {"a": ["3"]}, "spec.a[0]"),
+        (checks.of_type("spec.a[*]", "string"), {"a": [1] * 5}, "spec.a[0], spec.a[1], spec.a[2] and 2 more"),
+        (CheckOption.of("required", "spec.a").check, {}, "spec.a"),
+    ],
+)
+def test_an_editor_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
+    """When only a pipeline is safe, it should show the field and kubectl edit, and still give scripts the patch."""
+    invalid = entry(*problems(check, spec))
+    assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
+    assert [command.split()[1] for command in invalid.fix_commands()] == ["patch"]
+
+
+def test_editing_the_status() -> None:
+    """When a status field needs the editor, it should edit the subresource, and for a CRD fall back to the object."""
+    status = Problem(("status", "host"), "5", "no", expected_types=("string",))
+    assert fix_commands.advice(entry(DRAIN, status)).commands == (EDIT, f"{EDIT} --subresource=status || {EDIT}")
+    pod = entry(status, resource=Resource.parse("pods.v1"))
+    assert fix_commands.advice(pod).commands == ("kubectl edit pods pool-a -n clusters --subresource=status",)
+
+
+@pytest.mark.parametrize(("path", "reason"), [((), "no fix command: why"), (("a",), "no fix command for a: why")])
+@pytest.mark.parametrize("key", ["a/b", "not a name"])
+def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, key: str) -> None:
+    """When every problem sets no_command, it should show no command at all, and give that reason before any other."""
+    invalid = entry(Problem(path, "5", "no", no_command="why"), key=key)
+    assert (fix_commands.advice(invalid).sentence(), fix_commands.gap(invalid)) == ("", reason)
+
+
+@pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
+def test_a_required_field_of_unknown_type(shell: Shell, typed: str, sent: object) -> None:
+    """When a required field has no known type, the script's command should store JSON as JSON and the rest as a string."""
+    (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
+    assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
+
+
+@pytest.mark.long
+def test_only_one_json_value_passes(shell: Shell) -> None:
+    """When any text is the value of a field that is no string, the patch should have it only if it is one JSON value."""
+    chance = random.Random(1)
+    pieces = [*'[]{},:"\\ \n', "0", "1", "-", ".5", "e3", '"a"', '"b":', "true", "null", "[1]", '{"a":[]}', "#", "x"]
+    texts = ["010", "1,000", '1,"b":2', '[1],"b":[2]', "[010]", " ", "\n", "1\n2", '{\n  "a": [1, "]"]\n}\n', " 5"]
+    texts += ["".join(chance.choices(pieces, k=chance.randint(1, 4))) for _ in range(100)]
+    (command,) = entry(Problem(("spec", "a"), '"x"', "no", expected_types=("array",))).fix_commands()
+    for text in texts:
+        patch = shell.paste(f"VALUE={shlex.quote(text)}; {command}")[0][-1]
+        try:
+            value = json.loads(text)
+        except ValueError:
+            with pytest.raises(json.JSONDecodeError):
+                json.loads(patch)
+        else:
+            assert json.loads(patch) == {"spec": {"a": value}}, text

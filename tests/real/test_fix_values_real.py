@@ -1,0 +1,91 @@
+"""What a real shell, kubectl and the API server make of the value in a fix command."""
+
+import json
+import random
+import shlex
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from informer import ApiListerWatcher, checks, scan
+from informer.checks.by_name import CheckOption
+from informer.core import fix_commands
+from tests.real.clusters import Cluster
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+SHELLS = [one for one in ("sh", "bash", "zsh", "ksh") if shutil.which(one)]
+BEFORE = {"count": "x", "ports": ["x"], "sets": ["x"]}
+# A check, and the spec once it has stored a value.
+FIELDS = [
+    ("integer:spec.count", lambda value: BEFORE | {"count": value}),
+    ("integer:spec.ports[*]", lambda value: BEFORE | {"ports": [value]}),
+    ("array:spec.sets[*]", lambda value: BEFORE | {"sets": [value]}),
+    ("required:spec.listeners", lambda value: BEFORE | {"listeners": value}),
+]
+TEXTS = ["010", "1,000", "0x10", "1_0", "10", '["http"]', "[010]", '1,"other":2', '["a"],"other":["b"]']
+TEXTS += ['1},{"op":"add","path":"/spec/other","value":2', '[\n  "a"\n]']
+PIECES = ["0", "1", "-", ".5", "[", "]", ",", '"a"', '"b":', "{", "}", " ", "#", "on", "true", "[1]"]
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> None:
+    """When any text is the value, the script's command should store just that JSON value or string, or nothing."""
+    chance = random.Random(shell)
+    resource, namespace = await core.widgets(), await core.namespace()
+    await core.discovered(resource)
+    texts = TEXTS + ["".join(chance.choices(PIECES, k=chance.randint(1, 3))) for _ in range(4)]
+    cases = [(text, *field) for text in texts for field in FIELDS]
+    cases = cases[SHELLS.index(shell) % 3 :: 3]  # Each kubectl takes a while, so the shells share the cases.
+    for number in range(len(cases)):
+        await core.create(resource, {"metadata": {"name": f"{number}", "namespace": namespace}, "spec": BEFORE})
+
+    def check(obj: Any) -> Any:
+        return CheckOption.of(*cases[int(obj.name)][1].split(":")).check(obj)
+
+    found = (await scan(ApiListerWatcher(core.client, resource), checks=[check])).bad
+    assert len(found) == len(cases)
+    for entry in found:
+        text, kind, fixed = cases[int(entry.name)]
+        script = f"VALUE={shlex.quote(text)}; {entry.fix_commands()[0]} || echo rejected"
+        rejected = "rejected" in await core.shell(shlex.join([shell, "-c", script]))
+        try:
+            expected = fixed(json.loads(text))
+        except ValueError:
+            expected = fixed(text) if kind.startswith("required") else BEFORE
+        if "\n" in text and kind.startswith("required"):  # It may be a string, which must have only one line.
+            expected = BEFORE
+        stored = (await core.get(resource, entry.name, namespace=namespace))["spec"]
+        assert (stored, rejected) == (expected, expected == BEFORE), (text, kind)
+
+
+async def test_the_commands_that_a_person_is_shown(core: Cluster, tmp_path: Path) -> None:
+    """When the shown patch or kubectl edit is run, it should fix the object; a mistyped number should change nothing."""
+    resource, namespace = await core.widgets(), await core.namespace()
+    await core.discovered(resource)
+    for name, spec in {"enum": {"modes": ["on"]}, "number": {"count": "x"}, "string": {"host": 12345}}.items():
+        await core.create(resource, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})
+    await core.patch(resource, "string", {"status": {"host": 12345}}, namespace=namespace, subresource="status")
+    wanted = [
+        checks.of_type("spec.modes[*]", "enum", allow=["On", "Off"]),
+        checks.of_type("spec.count", "integer"),
+        checks.of_type("spec.host", "string"),
+        checks.of_type("status.host", "string"),
+    ]
+    source = ApiListerWatcher(core.client, resource)
+    shown = {one.name: fix_commands.advice(one).commands for one in (await scan(source, checks=wanted)).bad}
+
+    await core.shell(f"VALUE=On; {shown['enum'][0]}")
+    for typo in ("010", "1,000", "ten"):
+        await core.shell(f"VALUE={typo}; ! {shown['number'][0]}")
+    await core.shell(f"VALUE=10; {shown['number'][0]}")
+    editor = tmp_path / "editor"
+    editor.write_text("""#!/bin/sh\nsed 's/host: 12345/host: web/' "$1" > "$1.new" && mv "$1.new" "$1"\n""")
+    editor.chmod(0o755)
+    await core.shell(f"export KUBE_EDITOR={editor}; {' && '.join(shown['string'])}")
+
+    assert (await scan(source, checks=wanted)).bad == ()
+    stored = {name: (await core.get(resource, name, namespace=namespace))["spec"] for name in shown}
+    assert stored == {"enum": {"modes": ["On"]}, "number": {"count": 10}, "string": {"host": "web"}}
