@@ -21,12 +21,13 @@ from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.resource_names import resolve
 from informer.cli.target import cluster_name
 from informer.client.connection import connect
-from informer.client.discovery import Discovery
+from informer.client.discovery import Discovery, Kind
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
 from informer.core.errors import ApiError
 from informer.core.problems import excerpt, path_text
 from informer.core.resource import Resource, built_in_kind
 from informer.degraded.scan import ScanReport
+from informer.diagnosis import mentions
 from informer.diagnosis.clues import Clues
 from informer.diagnosis.conventions import is_any_field
 from informer.diagnosis.evidence import About
@@ -104,6 +105,7 @@ class _Search:
     """The search of a cluster.
 
     Attributes:
+        errors: The errors of the log, with the kinds that discovery has identified in their records.
         found: for each resource that could be listed.
         not_listed: the others and the API groups that did not answer, each with the reason.
         without_schema: the resources whose CRD could not be read.
@@ -111,6 +113,7 @@ class _Search:
 
     def __init__(self, api: CallsApi, cluster: str, options: argparse.Namespace) -> None:
         self._api, self.cluster, self.options = api, cluster, options
+        self.errors: Sequence[Clues] = ()
         self.found: list[Diagnosis] = []
         self.not_listed: dict[str, str] = {}
         self.plan = Plan()
@@ -155,10 +158,13 @@ class _Search:
     async def _plan(self, errors: Sequence[Clues]) -> Plan:
         resource = self.options.resource and await resolve(self._api, self.options.resource, server=self.cluster)
         if resource and all(is_named(resource, clues) for clues in errors):
-            return Plan.for_resource(errors, resource, ())
+            kind = Kind(resource.group, resource.version, resource.plural, resource.kind, resource.namespaced)
+            self.errors = mentions.resolve(errors, [kind])
+            return Plan.for_resource(self.errors, resource, ())
         discovery = Discovery(self._api)
         kinds = [kind for kinds in await discovery.everything() for kind in kinds if "list" in kind.verbs]
-        plan = Plan.for_resource(errors, resource, kinds) if resource else Plan.for_cluster(errors, kinds)
+        self.errors = mentions.resolve(errors, kinds)
+        plan = Plan.for_resource(self.errors, resource, kinds) if resource else Plan.for_cluster(self.errors, kinds)
         if plan.everywhere:
             self.not_listed |= {group: explain(error, self.cluster) for group, error in discovery.failures.items()}
         return plan
@@ -233,7 +239,7 @@ def _how_to_decide(finding: Finding, resource: Resource, options: argparse.Names
 
 
 def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
-    yield from (f"understood: {clues}" for clues in log.errors)
+    yield from (f"understood: {clues}" for clues in search.errors)
     yield ""
     for found in search.found:
         if found.report.bad or found.report.unidentifiable:
@@ -276,7 +282,7 @@ def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Map
                 for one in search.found
                 for entry in one.possible
             ],
-            "errors": [clues.understood() for clues in log.errors],
+            "errors": [clues.understood() for clues in search.errors],
             "checks": [
                 {"resource": str(found.resource), "arguments": list(option.arguments)}
                 for found in search.found

@@ -53,6 +53,7 @@ class Clues:
         wanted: the name of the field's type, if that is the program's own.
         near: a few bytes of the object before and after the place at which jsoniter has stopped.
         guess: a name for each struct in jsoniter's error, of which the trail has the only certain one.
+        mentions: For each record that has this error without a kind, the words that may name a resource.
     """
 
     fault: str = ""
@@ -70,6 +71,7 @@ class Clues:
     wanted: str = field(default="", eq=False)
     near: tuple[str, str] | None = field(default=None, eq=False)  # it may have the resource version in it
     guess: Steps = field(default=(), eq=False)
+    mentions: tuple[frozenset[str], ...] = field(default=(), eq=False)
 
     @property
     def exact_value(self) -> bool:

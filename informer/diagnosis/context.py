@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 
 from attrs import evolve
 
+from informer.diagnosis import mentions
 from informer.diagnosis.clues import Clues
 from informer.diagnosis.names import dotted
 
@@ -101,8 +102,11 @@ def with_context(clues: Clues, text: str, start: int, *, joined: bool) -> Clues:
     if named:
         parts = named[0].groupdict("")
         return evolve(clues, kind=parts["kind"], version=parts.get("version", ""), group=parts.get("group", ""))
-    controller = _CONTROLLER.search(text) if one_record else None
-    return evolve(clues, controller=controller[1]) if controller else clues
+    if not one_record:
+        return clues
+    if controller := _CONTROLLER.search(text):
+        return evolve(clues, controller=controller[1])
+    return evolve(clues, mentions=(mentions.candidates(text, clues),))
 
 
 def with_chain(clues: Clues, text: str, start: int) -> Clues:

@@ -98,6 +98,8 @@ _JACKSON: Sequence[Row] = (
     Row("out of range of", r"Numeric value \((?P<number>-?[0-9]{1,400})\) out of range of (?P<java>int|long)", Clues(found="number")),
     Row("Unrecognized field", rf'Unrecognized field "{_NAME}"(?: \(class (?P<struct>[\w.$]{{1,300}})\))?', Clues("absent")),
     Row("creator property", rf"Missing required creator property '{_NAME}'", Clues("required")),
+    Row("for JSON property", r"value failed for JSON property (?P<name>[\w$./-]{1,300}?) due to missing", Clues("required", "null")),
+    Row("missing type id property", rf"missing type id property '{_NAME}'", Clues("required")),
     Row("resolve type id", r"resolve type id '(?P<bare>[^'\n]{0,200})'(?:[^=\n]{0,400}known type ids = \[(?P<words>[^\]]{1,2000})\])?", Clues("enum", "string")),
     Row("No enum constant", r"No enum constant (?P<wanted>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=\s+\S|[\\\"])", _ENUM),
     Row("reference chain", "through reference chain"),
@@ -148,10 +150,14 @@ def read(record: str) -> Clues | None:
         return None
     # The kind may be plain at another layer than the value, or only in the line that has the decoder's words.
     alone = (_layers(line, joined=False) for line in lines if len(lines) > 1)
-    named = (clues for layers in chain(readings, alone) for clues in layers if clues.kind or clues.controller)
     clues = max(best, key=_knowledge)
-    about = next(named, clues)
-    return evolve(clues, kind=about.kind, version=about.version, group=about.group, controller=about.controller)
+    words: set[str] = set()
+    for other in chain.from_iterable(chain(readings, alone)):
+        if other.kind or other.controller:
+            named = evolve(clues, kind=other.kind, version=other.version, group=other.group)
+            return evolve(named, controller=other.controller, mentions=())
+        words.update(*other.mentions)
+    return evolve(clues, mentions=(frozenset(words),) if words else ())
 
 
 def _unwrapped(lines: Sequence[str]) -> Iterable[str]:

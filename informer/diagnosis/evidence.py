@@ -26,7 +26,16 @@ from informer.diagnosis import conventions
 from informer.diagnosis.clues import TEXT_FAULTS, Clues
 from informer.diagnosis.findings import Finding, Verdict
 from informer.diagnosis.peers import WORD, Peers
-from informer.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, text_stance, type_of, values_at
+from informer.diagnosis.suspects import (
+    Stance,
+    SuspectField,
+    Suspects,
+    Trail,
+    schema_of,
+    text_stance,
+    type_of,
+    values_at,
+)
 
 _SURE = 2
 _LONG_TRAIL = 4  # so many names are not those of another kind by chance
@@ -56,7 +65,7 @@ class Evidence:
     about: About
     sample: Sequence[bytes]
 
-    def judge(self, place: Place, examples: Sequence[bytes], values: Collection[bytes]) -> Finding:
+    def judge(self, place: SuspectField, examples: Sequence[bytes], values: Collection[bytes]) -> Finding:
         """The finding for a place, given some of the objects that have a suspect there, and those values."""
         clues, schema = self.suspects.clues, schema_of(self.suspects.schema, place.steps)
         if clues.fault == "required":
@@ -90,7 +99,7 @@ class Evidence:
         long_trail = whole_trail and len(clues.trail) >= _LONG_TRAIL
         return long_trail and (shape or not (conventions.is_shared(clues.trail) or case.may_be_either()))
 
-    def _skips_a_struct(self, place: Place, examples: Sequence[bytes]) -> bool:
+    def _skips_a_struct(self, place: SuspectField, examples: Sequence[bytes]) -> bool:
         """True when the path has a name that the trail lacks, and that is no key of a map."""
         if place.trail is not Trail.LOOSE or place.stance is Stance.REFUSES or self.suspects.clues.guess:
             return False
@@ -118,10 +127,13 @@ class Evidence:
             for value in values
         )
 
-    def _of_missing(self, place: Place) -> Verdict:
+    def _of_missing(self, place: SuspectField) -> Verdict:
         """A field that the schema does not require can only be missed where most objects have it."""
         if place.stance is Stance.REFUSES:
             return Verdict.KIND_IN_DOUBT if self.about is About.ANOTHER_KIND else Verdict.BAD
+        if place.trail is Trail.EXACT:
+            # This is not certain: the field may have a default in the program, and only an explicit null be rejected.
+            return Verdict.FIELD_IN_DOUBT
         there = [bool(found.raw) for raw in self.sample for found in values_at(raw, place.steps, absent=True)]
         return Verdict.FIELD_IN_DOUBT if 2 * sum(there) >= len(there) or len(there) == 1 else Verdict.GOOD
 
@@ -158,7 +170,7 @@ class _Case:
 
     clues: Clues
     kind: str
-    place: Place
+    place: SuspectField
     schema: Schema
     peers: Peers
     values: Collection[bytes]

@@ -5,9 +5,9 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from informer.diagnosis import decoders
 from informer.diagnosis.clues import Clues
@@ -17,6 +17,7 @@ MAX_ERRORS = 50
 _MAX_LINES = 40  # of one wrapped error
 _BLOCK = 1 << 16
 _REMEMBERED = 4096
+_MAX_MENTIONS = 200  # Distinct sets of words kept for one error.
 
 # A record begins with a time, a level or the name of a pod. Any tool's prefix may stand in front of the first two.
 _BEGINNING = re.compile(
@@ -29,11 +30,30 @@ _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
 _FRAME = re.compile(r"^│ |(?<! ) *│\r?$", re.MULTILINE)  # of k9s
 _COLOUR = re.compile(rb"\x1b\[[0-9;]*[mK]")
 _LONE_RETURN = re.compile(rb"\r(?=[^\r\n])")
+_LIST_KIND = re.compile(rb'"kind\\*": ?\\*"([A-Z]\w{0,62}List)\\*"')
 _SPACE = " \t\r\n│".encode()
 _KEYWORDS = [word.encode() for word in decoders.KEYWORDS]
 _KEYWORD = max(map(len, _KEYWORDS))
 _CHAIN, _LOCATION = b"referencechain", b"at[Source"
 _JACKSON = [word.encode() for word in decoders.JACKSON_KEYWORDS]
+
+
+class _Record(NamedTuple):
+    """A log record that may contain an error.
+
+    Attributes:
+        text: Its lines.
+        list_kind: The kind of a LIST response that was logged just before the error, as kube-rs does. May be empty.
+    """
+
+    text: bytes
+    list_kind: str
+
+    @classmethod
+    def of(cls, lines: Sequence[bytes], keyword_line: int, line_before: bytes) -> _Record:
+        """Join the lines of a record whose error is in line number `keyword_line`, counted from 1."""
+        kinds = _LIST_KIND.findall(b"".join([line_before, *lines[:keyword_line]]))
+        return cls(b"".join(lines), kinds[-1].decode() if kinds else "")
 
 
 @define
@@ -56,39 +76,45 @@ class Log:
         log = cls()
         seen: set[int] = set()  # a controller repeats its error every few seconds
         for record in _with_locations(log._records(stream)):
-            text = _FRAME.sub("", record.decode("utf-8", "replace"))
-            if (digest := hash(_TIME.sub("", text))) not in seen:
+            text = _FRAME.sub("", record.text.decode("utf-8", "replace"))
+            if (digest := hash((_TIME.sub("", text), record.list_kind))) not in seen:
                 if len(seen) >= _REMEMBERED:
                     seen.clear()
                 if clues := decoders.read(text):
-                    log._add(clues)
+                    log._add(_with_list_kind(clues, record.list_kind))
                 if not (clues and _TIME.search(clues.value or "")):  # the digest lacks such a value
                     seen.add(digest)
         return log
 
     def _add(self, clues: Clues) -> None:
         if any(known.covers(clues) for known in self.errors):
+            self.errors = [_with_mentions_of(known, clues) for known in self.errors]
             return
+        for known in self.errors:
+            clues = _with_mentions_of(clues, known)
         self.errors = [known for known in self.errors if not clues.covers(known)]
         if len(self.errors) < MAX_ERRORS:
             self.errors.append(clues)
         else:
             self.more = True
 
-    def _records(self, stream: BinaryIO) -> Iterator[bytes]:
+    def _records(self, stream: BinaryIO) -> Iterator[_Record]:
         """Each line that may have an error, with the lines that it is wrapped over."""
         lines: list[bytes] = []
         size, tail = 0, b""
         told = 0  # how many of the lines lead up to the error's keyword; none while there is no error
+        line_before = b""  # The last line of the previous record, unless that record had an error of its own.
         for line, keywords in self._lines(stream):
             if _BEGINNING.match(line) or (told and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
                 if told:
-                    yield b"".join(lines)
+                    yield _Record.of(lines, told, line_before)
+                line_before = lines[-1] if lines and not told else b""
                 lines, size, tail, told = [], 0, b"", 0
             flat = tail + line.translate(None, _SPACE)
             found = [word for word in keywords if word in flat]
             if told and found and (found != [_CHAIN] or not _lacks_chain(b"".join(lines))):
-                yield b"".join(lines)
+                yield _Record.of(lines, told, line_before)
+                line_before = b""
                 del lines[:told]  # the others may be the end of that error, or the beginning of this one
                 size = sum(map(len, lines))
             lines.append(line)
@@ -96,7 +122,7 @@ class Log:
             while not told and (len(lines) > _MAX_LINES // 2 or size > MAX_LINE + 1):
                 size -= len(lines.pop(0))
         if told:
-            yield b"".join(lines)
+            yield _Record.of(lines, told, line_before)
 
     def _lines(self, stream: BinaryIO) -> Iterator[tuple[bytes, Sequence[bytes]]]:
         """Each line, with the keywords that its block of lines has: mostly none or one, which saves half of the time."""
@@ -120,24 +146,37 @@ class Log:
                 rest, too_long = b"", True
 
 
+def _with_list_kind(clues: Clues, list_kind: str) -> Clues:
+    if not list_kind or clues.kind or clues.controller:
+        return clues
+    return evolve(clues, mentions=(frozenset([list_kind]).union(*clues.mentions),))
+
+
+def _with_mentions_of(clues: Clues, other: Clues) -> Clues:
+    """Add the mentions of another record if it has the same error, because that record may be about another kind."""
+    if not other.mentions or evolve(clues, kind="", version="", group="") != other:
+        return clues
+    return evolve(clues, mentions=tuple(dict.fromkeys(clues.mentions + other.mentions))[:_MAX_MENTIONS])
+
+
 def _lacks_chain(record: bytes) -> bool:
     """True for an error of Jackson without the way to the field."""
     flat = record.translate(None, _SPACE)
     return _CHAIN not in flat and any(word in flat for word in _JACKSON)
 
 
-def _with_locations(records: Iterable[bytes]) -> Iterator[bytes]:
+def _with_locations(records: Iterable[_Record]) -> Iterator[_Record]:
     """Join the two lines of Jackson's error. A tool that puts the time in front of each line makes two records of them."""
-    waiting = b""
+    waiting = None
     for record in records:
-        flat = record.translate(None, _SPACE)
+        flat = record.text.translate(None, _SPACE)
         if waiting and _LOCATION in flat and [word for word in _KEYWORDS if word in flat] == [_CHAIN]:
-            yield waiting + record
-            waiting = b""
+            yield _Record(waiting.text + record.text, waiting.list_kind)
+            waiting = None
             continue
         if waiting:
             yield waiting
-        waiting = record if _lacks_chain(record) and _LOCATION not in flat else b""
+        waiting = record if _lacks_chain(record.text) and _LOCATION not in flat else None
         if not waiting:
             yield record
     if waiting:

@@ -38,6 +38,8 @@ class Plan:
                 hinted = _called(kinds, "" if clues.kind else clues.controller or _kind_of_struct(clues))
                 other = About.ANOTHER_KIND if clues.kind else About.ANY_KIND
                 places = {one: hinted.get(one, other) for one in _resources(kinds) if not built_in_kind(one)}
+                if clues.mentions and clues.controller:  # The record has a bare plural, which may be a built-in.
+                    places |= hinted
                 if (name := clues.kind or clues.controller) and not hinted and name not in plan.missing:
                     plan.missing.append(name)
             for resource, about in places.items():

@@ -20,7 +20,7 @@ from informer.degraded.scan import ScanReport, scan
 from informer.diagnosis.clues import Clues
 from informer.diagnosis.evidence import About, Evidence
 from informer.diagnosis.findings import DOUBTS, Finding, Verdict
-from informer.diagnosis.suspects import Place, Stance, Suspects, Trail, schema_of, values_at
+from informer.diagnosis.suspects import Stance, SuspectField, Suspects, Trail, schema_of, values_at
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 
 # Together less than a page of 500 objects.
@@ -51,13 +51,13 @@ class Survey:
     def __init__(self, clues: Clues, about: About, resource: Resource, schema: Schema) -> None:
         self._suspects = Suspects(clues, schema)
         self._about, self._resource = about, resource
-        self._places: dict[Place, _Examples] = {}
+        self._places: dict[SuspectField, _Examples] = {}
         self._kept: set[str] = set()
         self._sample: list[KubeObject] = []
         self._seen = 0
         self._random = random.Random(0)
-        self._missing = dict(_required(schema, str(clues.trail[-1]))) if clues.fault == "required" else None
-        self.findings: dict[Place, Finding] = {}
+        self._missing = _where_missing(clues, schema) if clues.fault == "required" else None
+        self.findings: dict[SuspectField, Finding] = {}
         self.overflowed = False
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
@@ -97,14 +97,17 @@ class Survey:
                 named.add(found.path)
                 yield finding.problem(found)
 
-    def _find(self, raw: bytes) -> Iterator[tuple[Place, Found]]:
+    def _find(self, raw: bytes) -> Iterator[tuple[SuspectField, Found]]:
         if self._missing is None:
             return self._suspects.find(raw)
+        clues = self._suspects.clues
+        trail = Trail.EXACT if _has_whole_path(clues) else Trail.NONE
+        missing = {b"", b"null"} if clues.found == "null" else {b""}  # Kotlin reports a null as missing, too.
         return (
-            (Place(steps, Trail.NONE, stance), found)
+            (SuspectField(steps, trail, stance), found)
             for steps, stance in self._missing.items()
             for found in values_at(raw, steps, absent=True)
-            if not found.raw
+            if found.raw in missing
         )
 
     def _offer(self, obj: KubeObject) -> None:
@@ -117,7 +120,9 @@ class Survey:
             self._sample[slot : slot + 1] = [obj]
             while len(self._sample) > 2 and sum(len(one.raw) for one in self._sample) > _SAMPLE_BYTES:
                 del self._sample[0]
-            if self._missing is not None and len(self._missing) < _EXAMPLES:
+            if self._missing is None or _has_whole_path(self._suspects.clues):
+                return
+            if len(self._missing) < _EXAMPLES:
                 self._missing = dict.fromkeys(self._suspects.places_of_name(obj.raw), Stance.SILENT) | self._missing
 
     def _collect(self, obj: KubeObject) -> None:
@@ -139,6 +144,25 @@ class Survey:
                 examples.values.add(found.raw)
             else:
                 examples.more = True
+
+
+def _has_whole_path(clues: Clues) -> bool:
+    return clues.complete and clues.trail[0] in {"spec", "status"}
+
+
+def _where_missing(clues: Clues, schema: Schema) -> dict[Steps, Stance]:
+    """Return the paths at which to look for a missing field, as far as the error and the schema tell."""
+    declared = dict(_required(schema, str(clues.trail[-1])))
+    if not _has_whole_path(clues):
+        return declared
+    on_path = {steps: stance for steps, stance in declared.items() if _is_prefix(steps, clues.trail)}
+    if not any(len(steps) == len(clues.trail) for steps in on_path):
+        on_path[clues.trail] = Stance.SILENT
+    return on_path
+
+
+def _is_prefix(steps: Steps, trail: Steps) -> bool:
+    return len(steps) <= len(trail) and all(step in {None, name} for step, name in zip(steps, trail, strict=False))
 
 
 def _required(schema: Schema, name: str, steps: Steps = ()) -> Iterator[tuple[Steps, Stance]]:

@@ -63,7 +63,7 @@ class Stance(Enum):
     REFUSES = auto()
 
 
-class Place(NamedTuple):
+class SuspectField(NamedTuple):
     """The values at one path, in any object, about which error and schema say the same. None in `steps` is `[*]`."""
 
     steps: Steps
@@ -135,7 +135,7 @@ class Suspects:
         """False for an object that surely lacks the field."""
         return self._name in raw.lower() if self._name else True
 
-    def find(self, raw: bytes) -> Iterator[tuple[Place, Found]]:
+    def find(self, raw: bytes) -> Iterator[tuple[SuspectField, Found]]:
         """The values in an object that fit."""
         if self._value not in raw or (self._last and not self._field.search(raw.lower())):
             return
@@ -194,13 +194,15 @@ class Suspects:
                 return False
         return self.check is None or self.check.judge(raw) is not None
 
-    def _place(self, path: Path, raw: bytes) -> Place | None:
+    def _place(self, path: Path, raw: bytes) -> SuspectField | None:
         aligned = self._align(tuple(0 if isinstance(part, int) else part for part in path))
         if aligned is None:
             return None
         steps, trail = aligned
         stance = self._stance(steps, raw[:1] if raw[:1] in b"{[" else raw[:1000])
-        return Place(steps, Trail.LOOSE if trail is Trail.EXACT and self._may_hold_it(raw, stance) else trail, stance)
+        return SuspectField(
+            steps, Trail.LOOSE if trail is Trail.EXACT and self._may_hold_it(raw, stance) else trail, stance
+        )
 
     def _may_hold_it(self, raw: bytes, stance: Stance) -> bool:
         """True for a list or map that may be a good one of the wanted values: Go names it for a bad item, too."""

@@ -83,7 +83,7 @@ NEIGHBOUR_RECORDS = [
 
 
 def meaning(log: str) -> list[dict[str, object]]:
-    return [asdict(clues) | {"near": None} for clues in errors_in(log)]
+    return [asdict(clues) | {"near": None, "mentions": None} for clues in errors_in(log)]
 
 
 def logs(chance: random.Random) -> Iterator[tuple[str, str]]:

@@ -1,0 +1,126 @@
+"""`scan --error`: the kind that a log record names outside the error, and errors about a missing field."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from informer import Resource
+from informer.testing import FakeApiServer
+from tests.cli.conftest import CRDS, Cli, nodepools_crd
+from tests.cli.test_scan_error import SHOPS, TEXT, WEEK, create, fields
+from tests.support import PODS
+
+pytestmark = pytest.mark.usefixtures("kubeconfig")
+
+TIME = "2030-01-31T12:00:00.123456Z"
+FAILED = f"kubert::errors: stream failed error=Error reading events stream: {WEEK}"
+SHOP_LIST = '{"kind":"ShopList","items":[{"spec":{"watches":"nodepools.hypershift.openshift.io"}}]}'
+
+
+@pytest.fixture(autouse=True)
+def lookalikes(server: FakeApiServer) -> None:
+    """A Shop and a NodePool with the same value, so that only the kind tells which of them is invalid."""
+    server.add_resource(SHOPS)
+    server.add_resource(Resource("", "v1", "events", kind="Event"))
+    create(server, "shop", {"timeout": "1w"}, SHOPS)
+    create(server, "pool", {"timeout": "1w"})
+
+
+async def scan(cli: Cli, log: str, *arguments: str) -> tuple[list[str | None], list[str]]:
+    """Return the kinds that were understood and the fields that were reported as invalid."""
+    report = (await cli("scan", *arguments, "--error", log, "-o", "json")).json
+    return [error["kind"] for error in report["errors"]], fields(report["bad"])
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        f"{TIME}  INFO shops.shop.test: {FAILED}",
+        f"{TIME}  INFO shops.shop.test: kubert::errors: stream failed error.sources=[Error\ndeserializing, {WEEK}]",
+        f"{TIME}  INFO shops: {FAILED}",
+        f"level=error err={json.dumps(WEEK)} resource=shops.v1.shop.test",
+        json.dumps({"level": "INFO", "fields": {"error": WEEK}, "spans": [{"name": "shops"}]}),
+        f"{TIME}  WARN kube_client::client: {SHOP_LIST}, Error({json.dumps(WEEK)}, line: 1, column: 9)",
+        f"{TIME}  WARN kube_client::client: {SHOP_LIST}\n{TIME}  INFO {FAILED}",
+        f"{json.dumps({'level': 'WARN', 'message': SHOP_LIST})}\n{json.dumps({'level': 'INFO', 'error': WEEK})}",
+        f"{SHOP_LIST}\n{WEEK}",
+    ],
+)
+async def test_a_kind_outside_the_error(cli: Cli, log: str) -> None:
+    """When a record names a resource or list kind that discovery knows, it should take that as the error's kind."""
+    assert await scan(cli, log) == (["Shop"], ["shop spec.timeout"])
+    assert await scan(cli, log, "shops") == (["Shop"], ["shop spec.timeout"])
+
+
+@pytest.mark.parametrize(
+    "log",
+    [
+        f"{TIME}  INFO {FAILED}",
+        f"{TIME}  INFO shops.other.test: {FAILED}",
+        f"{TIME}  INFO shops.shop.test: nodepools.hypershift.openshift.io: {FAILED}",
+        f"{TIME}  INFO shops.shop.test: watching\n{TIME}  INFO {FAILED}",
+        f"{TIME}  INFO shops.shop.test: watching\n{WEEK}",
+        f"{TIME}  WARN {SHOP_LIST}\n{TIME}  INFO retrying\n{TIME}  INFO {FAILED}",
+        f"annotation shops.shop.test/timeout: {WEEK}",
+        f"the list of shops is stale: {WEEK}",
+        'time: invalid duration "shops.shop.test"',
+    ],
+)
+async def test_no_kind(cli: Cli, log: str) -> None:
+    """When a name is unknown, ambiguous, an ordinary word or part of another record, it should accuse no object."""
+    assert await scan(cli, log) == ([None], [])
+
+
+@pytest.mark.parametrize(
+    "other", [f"INFO nodepools.hypershift.openshift.io: {FAILED}", f"INFO failed to list *v1beta1.NodePool: {WEEK}"]
+)
+@pytest.mark.parametrize("order", [1, -1])
+async def test_one_error_for_two_kinds(cli: Cli, other: str, order: int) -> None:
+    """When two records have the same error for different resources, it should search both, each once."""
+    kinds, bad = await scan(cli, "\n".join([f"INFO shops.shop.test: {FAILED}", other][::order] * 2))
+    assert (sorted(map(str, kinds)), sorted(bad)) == (["NodePool", "Shop"], ["pool spec.timeout", "shop spec.timeout"])
+
+
+@pytest.mark.parametrize("before", ['WARN kube_client::client: {"kind":"PodList","items":[]}\nINFO', "INFO pods:"])
+async def test_a_built_in_kind(server: FakeApiServer, cli: Cli, before: str) -> None:
+    """When the record names a built-in kind, it should search that kind, which it otherwise leaves out."""
+    for name, sources in {"bad": None, "good": [{"secret": {}}]}.items():
+        spec = {"volumes": [{"projected": {"sources": sources}}]}
+        pod = {"metadata": {"name": name, "namespace": "n"}, "spec": spec}
+        server.put_raw(PODS, name, json.dumps(pod).encode(), namespace="n")
+    log = f"{before} stream failed error=invalid type: null, expected a sequence at line 1 column 9"
+    report = (await cli("scan", "--error", log, "-o", "json")).json
+    assert fields(report["bad"] + report["possible"]) == ["bad spec.volumes[0].projected.sources"]
+
+
+KOTLIN = (
+    "Instantiation of [simple type, class a.NodePoolSpec] value failed for JSON property zones due to missing"
+    " (therefore NULL) value for creator parameter zones which is a non-nullable type\n at [Source: UNKNOWN]"
+    ' (through reference chain: a.NodePool["spec"]->a.NodePoolSpec["placement"]->a.Placement["zones"])'
+)
+
+
+@pytest.mark.parametrize("valid", [0, 2])
+@pytest.mark.parametrize("placement", [{}, {"zones": None}])
+async def test_a_missing_field(server: FakeApiServer, cli: Cli, valid: int, placement: Any) -> None:
+    """When Jackson reports a missing field, it should list the objects that lack it at that path, and no others."""
+    for number in range(valid):
+        create(server, f"good-{number}", {"placement": {"zones": ["a"]}, "backup": {"zones": ["a"]}})
+    for name in ("a", "b", "c"):
+        create(server, name, {"placement": placement, "backup": {}})
+    report = (await cli("scan", "--error", KOTLIN, "-o", "json")).json
+    assert (report["bad"], fields(report["possible"])) == ([], [f"{name} spec.placement.zones" for name in "abc"])
+
+
+async def test_a_missing_field_that_the_crd_requires(server: FakeApiServer, cli: Cli) -> None:
+    """When the CRD requires the missing field as well, it should report the object as invalid."""
+    zones = {"type": "array", "items": TEXT}
+    server.create(
+        CRDS, nodepools_crd(placement={"type": "object", "required": ["zones"], "properties": {"zones": zones}})
+    )
+    create(server, "good", {"placement": {"zones": ["a"]}})
+    create(server, "bad", {"placement": {}})
+    assert await scan(cli, KOTLIN) == (["NodePool"], ["bad spec.placement.zones"])
