@@ -312,7 +312,7 @@ def timestamp(
     return _string_check(path, rule, expected, nullable).allowing(allow)
 
 
-def _string_check(path: str, rule: fields.Rule, expected: str, nullable: bool) -> FieldCheck:
+def _string_check(path: str, rule: fields.ValueValidator, expected: str, nullable: bool) -> FieldCheck:
     return FieldCheck(path, rule, expected, nullable, expected_types=("string",), expected_is_plain=True)
 
 

@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 
 from informer.checks import formats
 from informer.checks.field_checks import FieldCheck, as_words
-from informer.codec.fields import Rule
+from informer.codec.fields import ValueValidator
 from informer.core.problems import JsonType, are_plain
 
 TypeName: TypeAlias = Literal[
@@ -49,7 +49,7 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
         ValueError: there is no such type, or an `enum` has no words.
     """
     words = as_words(allow)
-    rule: Rule
+    rule: ValueValidator
     json_type: JsonType
     if name in RANGES:
         limits = RANGES[name]

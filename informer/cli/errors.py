@@ -18,7 +18,7 @@ def one_line(text: object) -> str:
 
 
 def explain(error: ApiError, server: str) -> str:
-    """The server's answer, and what to do about it. `server` is `Target.cluster`."""
+    """The server's answer, and what to do about it. `server` is `ScanScope.cluster`."""
     answer = one_line(error) + (f", says {server}" if error.status else "")
     match error.status:
         case 401:

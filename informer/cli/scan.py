@@ -11,7 +11,7 @@ from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
 from informer.cli.errors import CommandError, one_line
 from informer.cli.model import find_model, reading
-from informer.cli.target import Target, open_target
+from informer.cli.target import ScanScope, open_scope
 from informer.cli.unreadable import Search
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
@@ -27,51 +27,49 @@ async def run(options: argparse.Namespace) -> int:
         CommandError: it could not look.
     """
     model = None if options.model is None else find_model(options.model)
-    async with open_target(options, verb="list") as target:
+    async with open_scope(options, verb="list") as scope:
         if options.print_rules:
-            print(rules.text(options.check, target.resource, target.crd, as_json=options.output == "json"))
+            print(rules.text(options.check, scope.resource, scope.crd, as_json=options.output == "json"))
             return 0
         try:
-            return await _scan(options, target, model)
+            return await _scan(options, scope, model)
         except ApiError as error:
             if not is_storage_error(error):
                 raise
-            return await _name_unreadable(options, target, error)
+            return await _name_unreadable(options, scope, error)
 
 
-async def _scan(options: argparse.Namespace, target: Target, model: object) -> int:
+async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) -> int:
     unseen = UnseenPaths(one.check for one in options.check)
 
     def look(obj: KubeObject) -> Sequence[Problem]:
         unseen.look_into(obj.raw)
         return ()
 
-    with reading(model, target.resource) as reader:
-        checks = [*target.checks, look]
-        report = await scan(target.source, checks=checks, decode=reader, request_timeout=options.request_timeout)
+    with reading(model, scope.resource) as reader:
+        checks = [*scope.checks, look]
+        report = await scan(scope.source, checks=checks, decode=reader, request_timeout=options.request_timeout)
     by = _checked_by(options)
     _print(
-        options, target, render.table(report, target.resource, target.where, render.Style.of(sys.stdout), by=by), report
+        options, scope, render.table(report, scope.resource, scope.where, render.Style.of(sys.stdout), by=by), report
     )
     if not (report.checked or report.unidentifiable):
-        await target.explain_nothing()
-    for note in _notes(report, unseen, target, checked=bool(by)):
+        await scope.explain_nothing()
+    for note in _notes(report, unseen, scope, checked=bool(by)):
         print(f"note: {note}", file=sys.stderr)
     return 1 if report.bad or report.unidentifiable else 0
 
 
-async def _name_unreadable(options: argparse.Namespace, target: Target, error: ApiError) -> int:
-    search = Search(target.api, target.resource, target.namespace, options.request_timeout)
+async def _name_unreadable(options: argparse.Namespace, scope: ScanScope, error: ApiError) -> int:
+    search = Search(scope.api, scope.resource, scope.namespace, options.request_timeout)
     await search.run(error)
     found = [one for _, one in sorted(search.found.items())]
     if not found:
-        advice = (
-            "try again in a minute" if target.namespace is None else "the cause may be in another namespace: try -A"
-        )
-        outcome = search.unfinished or f"each object in {target.where} can be read now; {advice}"
-        raise CommandError(f"{one_line(error)}, says {target.cluster}; {outcome}")
-    table = render.unreadable_table(found, target.resource, render.Style.of(sys.stdout))
-    _print(options, target, table, ScanReport(len(found), (), 0), bad=[render.unreadable_entry(one) for one in found])
+        advice = "try again in a minute" if scope.namespace is None else "the cause may be in another namespace: try -A"
+        outcome = search.unfinished or f"each object in {scope.where} can be read now; {advice}"
+        raise CommandError(f"{one_line(error)}, says {scope.cluster}; {outcome}")
+    table = render.unreadable_table(found, scope.resource, render.Style.of(sys.stdout))
+    _print(options, scope, table, ScanReport(len(found), (), 0), bad=[render.unreadable_entry(one) for one in found])
     if search.unfinished:
         print(f"note: there may be more: {search.unfinished}", file=sys.stderr)
     print("note: the other objects were not checked; scan again once these are fixed", file=sys.stderr)
@@ -79,15 +77,15 @@ async def _name_unreadable(options: argparse.Namespace, target: Target, error: A
 
 
 def _print(
-    options: argparse.Namespace, target: Target, table: Iterable[str], report: ScanReport, **members: object
+    options: argparse.Namespace, scope: ScanScope, table: Iterable[str], report: ScanReport, **members: object
 ) -> None:
     """Print the table, or the report as JSON or YAML with these members replaced."""
     if options.output == "table":
-        target.announce()
+        scope.announce()
         print(*table, sep="\n")
         return
-    context, server = target.api.context, str(target.api.configuration.host)
-    found = render.as_dict(report, target.resource, target.namespace, context=context, server=server) | members
+    context, server = scope.api.context, str(scope.api.configuration.host)
+    found = render.as_dict(report, scope.resource, scope.namespace, context=context, server=server) | members
     print(render.as_json(found) if options.output == "json" else render.as_yaml(found))
 
 
@@ -100,20 +98,20 @@ def _checked_by(options: argparse.Namespace) -> str:
     return " and ".join(by)
 
 
-def _notes(report: ScanReport, unseen: UnseenPaths, target: Target, *, checked: bool) -> Sequence[str]:
+def _notes(report: ScanReport, unseen: UnseenPaths, scope: ScanScope, *, checked: bool) -> Sequence[str]:
     notes = []
     if not checked:
         notes.append("nothing was asked of the objects but that they are JSON; add --check KIND:FIELD or --crd-schema")
     elif report.checked:
         notes += [f"no object has a field {path}; if that is a surprise, check its spelling" for path in unseen.paths()]
-    unjudged = target.by_schema.unjudged if target.by_schema else ()
-    unjudged = [one for one in unjudged if one.startswith(f"{target.resource.version}: ")]
+    unjudged = scope.by_schema.unjudged if scope.by_schema else ()
+    unjudged = [one for one in unjudged if one.startswith(f"{scope.resource.version}: ")]
     if unjudged:
         shown = "; ".join(unjudged[:3]) + f"; and {len(unjudged) - 3} more" * (len(unjudged) > 3)
         notes.append(f"{len(unjudged)} parts of the schema were not checked: {shown}")
-    if target.by_schema and report.checked and not report.bad:
+    if scope.by_schema and report.checked and not report.bad:
         places = [
-            path_text(path) or "the object" for path in open_places(version_schema(target.crd, target.resource.version))
+            path_text(path) or "the object" for path in open_places(version_schema(scope.crd, scope.resource.version))
         ]
         shown = one_line(", ".join(places[:3])) + f" and {len(places) - 3:,} more" * (len(places) > 3)
         notes.append(

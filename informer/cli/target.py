@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Target:
+class ScanScope:
     """The resource that `scan` and `watch` look at, and how.
 
     Attributes:
@@ -85,7 +85,7 @@ class Target:
 
 
 @asynccontextmanager
-async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterator[Target]:
+async def open_scope(options: argparse.Namespace, *, verb: str) -> AsyncIterator[ScanScope]:
     """Connect, and ask the cluster what the options mean.
 
     Raises:
@@ -112,7 +112,7 @@ async def open_target(options: argparse.Namespace, *, verb: str) -> AsyncIterato
             )
             wanted = [one.check for one in options.check] + ([by_schema] if by_schema else [])
             named = bool(options.namespace)
-            yield Target(api, cluster, resource, namespace, named, source, crd, by_schema, wanted)
+            yield ScanScope(api, cluster, resource, namespace, named, source, crd, by_schema, wanted)
         except ApiError as error:
             raise CommandError(explain(error, cluster)) from None
 

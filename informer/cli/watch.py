@@ -15,7 +15,7 @@ from attrs import define, field
 
 from informer.cli import render
 from informer.cli.errors import CommandError, explain, one_line
-from informer.cli.target import Target, open_target
+from informer.cli.target import ScanScope, open_scope
 from informer.core import fix_commands
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import ApiError, SyncError
@@ -38,20 +38,20 @@ async def run(options: argparse.Namespace) -> int:
     Raises:
         CommandError: it could not look, and waiting does not help.
     """
-    async with open_target(options, verb="watch") as target:
-        return await _follow(target, options.seconds, InformerOptions(request_timeout=options.request_timeout))
+    async with open_scope(options, verb="watch") as scope:
+        return await _follow(scope, options.seconds, InformerOptions(request_timeout=options.request_timeout))
 
 
-async def _follow(target: Target, seconds: float | None, options: InformerOptions) -> int:
+async def _follow(scope: ScanScope, seconds: float | None, options: InformerOptions) -> int:
     quarantine = Quarantine()
     lines = Lines(render.Style.of(sys.stdout))
-    watched = DegradedListerWatcher(target.source, checks=target.checks, quarantine=quarantine)
+    watched = DegradedListerWatcher(scope.source, checks=scope.checks, quarantine=quarantine)
     async with SharedInformer(watched, options=options) as informer:
         try:
             async with asyncio.timeout(seconds):
                 with quarantine.subscribe(lines.transition):
                     await _first(
-                        _print_changes(informer, target, lines),
+                        _print_changes(informer, scope, lines),
                         _print_health(informer, lines),
                         _until_output_is_closed(sys.stdout),
                     )
@@ -68,25 +68,25 @@ async def _follow(target: Target, seconds: float | None, options: InformerOption
     return 0
 
 
-async def _print_changes(informer: SharedInformer[KubeObject], target: Target, lines: Lines) -> None:
-    await _until_synced(informer, target)
-    target.announce()
+async def _print_changes(informer: SharedInformer[KubeObject], scope: ScanScope, lines: Lines) -> None:
+    await _until_synced(informer, scope)
+    scope.announce()
     if not (len(informer.lister) or informer.health.quarantined):
-        await target.explain_nothing()
+        await scope.explain_nothing()
     # No await from here until the stream is open: what comes in between would be neither counted nor printed.
-    found = f"{render.count(len(informer.lister), 'object')} of {target.resource} in {target.where}"
+    found = f"{render.count(len(informer.lister), 'object')} of {scope.resource} in {scope.where}"
     print(f"synced: {found}, {informer.health.quarantined} quarantined; following changes", flush=True)
     async with informer.changes() as stream:
         async for change in stream:
             lines.change(change)
 
 
-async def _until_synced(informer: SharedInformer[KubeObject], target: Target) -> None:
+async def _until_synced(informer: SharedInformer[KubeObject], scope: ScanScope) -> None:
     try:
         await informer.wait_for_sync()
     except SyncError as error:
         cause = error.__cause__
-        message = explain(cause, target.cluster) if isinstance(cause, ApiError) else one_line(error)
+        message = explain(cause, scope.cluster) if isinstance(cause, ApiError) else one_line(error)
         raise CommandError(message) from None
 
 
