@@ -18,13 +18,15 @@ from informer.listerwatcher import timeouts
 
 _MODULE = "python -m informer"
 _COMMANDS = """commands:
-  demo    see what an informer does with an unreadable object: needs no cluster, takes seconds
-  scan    read a cluster once and list every unreadable object
-  watch   follow a resource live
-  drain   cordon nodes and evict their pods, in place of kubectl drain
+  demo    show how an informer handles an invalid object (needs no cluster)
+  scan    list the invalid objects of a resource, or find the cause of an error
+  watch   print the changes of a resource, and which objects become invalid
+  drain   cordon nodes and evict their pods, like kubectl drain
 
-Only drain changes a cluster. `%(prog)s scan --help` shows the options of scan."""
-_CODES = "exit codes: 0 clean, 1 bad objects found, 2 could not look, 130 interrupted"
+Only drain modifies a cluster. For a command's options, run
+  %(prog)s COMMAND --help"""
+_CODES = "exit codes:\n  0 clean, 1 bad objects found, 2 could not look at the cluster, 130 interrupted"
+_WATCH_CODES = "exit codes:\n  0 --seconds elapsed, 2 could not look at the cluster, 130 interrupted"
 _SCAN = """examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
   %(prog)s nodepools -A --check duration:spec.nodeDrainTimeout
@@ -56,7 +58,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     whole = _Parser(
         prog=prog,
         usage="%(prog)s demo | scan RESOURCE | watch RESOURCE | drain NODE...",
-        description="Find the Kubernetes objects that cannot be read, follow the others, and drain nodes.",
+        description="Find invalid Kubernetes objects, watch resources, and drain nodes.",
         epilog=_COMMANDS,
         formatter_class=raw,
     )
@@ -64,7 +66,8 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     commands = whole.add_subparsers(dest="command", prog=prog, metavar="COMMAND", help=argparse.SUPPRESS)
     scan = commands.add_parser(
         "scan",
-        description="Read a cluster once and list every bad object with field, value, reason and the command that fixes it.",
+        description="List each invalid object with its field, the value, the reason and a kubectl\n"
+        "command that fixes it. The scan itself changes nothing.",
         epilog=f"{_SCAN}\n\n{_CODES}",
         formatter_class=raw,
     )
@@ -72,27 +75,36 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     scan.add_argument(
         "--error",
         metavar="TEXT",
-        help="find the objects that cause this error of a controller in Go, Java or Rust; - reads a whole log from "
-        "standard input. Searches all namespaces without -n, and needs no RESOURCE",
+        help="find the objects that cause this decoding error in a Go, Java or Rust controller. Pass - to read a log "
+        "from standard input. RESOURCE is optional, and all namespaces are searched unless you pass -n",
     )
     scan.add_argument(
-        "--model", metavar="MODULE:CLASS", help="check by a class of your program, as model= does; it is imported"
+        "--model",
+        metavar="MODULE:CLASS",
+        help="import this model class and validate the objects against it, as model= does",
     )
-    scan.add_argument("-o", "--output", choices=("table", "json", "yaml"), default="table")
+    scan.add_argument(
+        "-o",
+        "--output",
+        choices=("table", "json", "yaml"),
+        default="table",
+        help="output format (default: %(default)s)",
+    )
     scan.add_argument(
         "--print-rules",
         action="store_true",
-        help="do not scan: print the CEL rules (for the CRD, and as a ValidatingAdmissionPolicy) that would refuse at write "
-        "time what each --check finds at read time",
+        help="instead of scanning, print CEL rules that make the API server enforce each --check, both for the CRD and "
+        "as a ValidatingAdmissionPolicy",
     )
     watch = commands.add_parser(
         "watch",
-        description="Follow a resource: changes, objects that turn bad or recover, and the health of the connection.",
-        epilog=_CODES,
+        description="Watch a resource. Print its changes, the objects that become invalid or recover,\n"
+        "and the health of the connection.",
+        epilog=_WATCH_CODES,
         formatter_class=raw,
     )
     _target(watch)
-    watch.add_argument("--seconds", type=float, metavar="N", help="stop after so many seconds (default: Ctrl-C)")
+    watch.add_argument("--seconds", type=float, metavar="N", help="stop after N seconds (default: run until Ctrl-C)")
     watch.set_defaults(print_rules=False)
     drain = commands.add_parser(
         "drain",
@@ -103,14 +115,14 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     )
     drain_options.add_options(drain)
     demo = commands.add_parser(
-        "demo", description="See what an informer does with an unreadable object, on an API server inside this program."
+        "demo", description="Show how an informer handles an invalid object, using a built-in fake API server."
     )
     demo.add_argument(
-        "--pace", type=float, default=1.0, metavar="N", help="seconds to read each title (default: %(default)s)"
+        "--pace", type=float, default=1.0, metavar="N", help="seconds to pause before each step (default: %(default)s)"
     )
     demo.set_defaults(verbose=False)
     for command in (scan, watch):
-        command.add_argument("-v", "--verbose", action="store_true", help="also show the library's own log on stderr")
+        command.add_argument("-v", "--verbose", action="store_true", help="print the library's log to stderr")
     return whole
 
 
@@ -119,7 +131,7 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "resource",
         nargs=resource,
         metavar="RESOURCE",
-        help="as kubectl takes it: nodepools, np, nodepools.v1beta1.example.com",
+        help="a resource name as in kubectl, such as nodepools, np or nodepools.v1beta1.example.com",
     )
     command.add_argument(
         "--check",
@@ -127,37 +139,47 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         type=lambda text: [text],  # each --allow is appended, and `parse` makes the check of it
         default=[],
         metavar="KIND:FIELD",
-        help=f"a field that must be readable; KIND is one of {', '.join(KINDS)}, and FIELD such as "
-        "spec.nodeDrainTimeout or spec.groups[*].tenant; repeatable",
+        help=f"validate a field. KIND is one of {', '.join(KINDS)}. FIELD is a path such as "
+        "spec.nodeDrainTimeout or spec.groups[*].tenant. Can be repeated",
     )
     command.add_argument(
         "--allow",
         action=_Allow,
         metavar="WORDS",
-        help="after a --check: strings that it accepts too, such as Never, or the words of an enum: A,B",
+        help="comma-separated strings that the preceding --check also accepts, such as Never or the values of an enum",
     )
     schemas = command.add_mutually_exclusive_group()
-    schemas.add_argument("--crd-schema", action="store_true", help="check by the schema of the CRD in the cluster")
     schemas.add_argument(
-        "--crd-file", metavar="FILE", help="check by the schema of a CRD in a file, such as the next version's"
+        "--crd-schema", action="store_true", help="validate against the schema of the CRD in the cluster"
+    )
+    schemas.add_argument(
+        "--crd-file", metavar="FILE", help="validate against the CRD in FILE, for example before an upgrade"
     )
     scope = command.add_mutually_exclusive_group()
-    scope.add_argument("-A", "--all-namespaces", action="store_true")
+    scope.add_argument("-A", "--all-namespaces", action="store_true", help="use all namespaces")
     # Abbreviations of --all-namespaces, which --allow would make ambiguous.
     scope.add_argument("--a", "--al", "--all", dest="all_namespaces", action="store_true", help=argparse.SUPPRESS)
-    scope.add_argument("-n", "--namespace", metavar="NS", help="default: the context's namespace")
-    command.add_argument("-l", "--selector", default="", metavar="LABELS", help="such as app=web,tier!=cache")
-    command.add_argument("--field-selector", default="", metavar="FIELDS", help="such as metadata.name=a")
-    command.add_argument(
-        "--kubeconfig", metavar="FILE", help="default: KUBECONFIG, ~/.kube/config, or the pod's account"
+    scope.add_argument(
+        "-n", "--namespace", metavar="NS", help="the namespace (default: that of the kubeconfig context)"
     )
-    command.add_argument("--context", help="of the kubeconfig; default: its current one")
+    command.add_argument(
+        "-l", "--selector", default="", metavar="LABELS", help="a label selector, such as app=web,tier!=cache"
+    )
+    command.add_argument(
+        "--field-selector", default="", metavar="FIELDS", help="a field selector, such as metadata.name=a"
+    )
+    command.add_argument(
+        "--kubeconfig",
+        metavar="FILE",
+        help="the kubeconfig file (default: $KUBECONFIG, ~/.kube/config, or the pod's service account)",
+    )
+    command.add_argument("--context", help="the kubeconfig context (default: the current context)")
     command.add_argument(
         "--request-timeout",
         type=_timeout,
         default=timeouts.REQUEST,
         metavar="N",
-        help="seconds, or a duration such as 5m, for a page of a list, or to open a watch (default: %(default)g)",
+        help="how long to wait for one page of a list or for a watch to open, in seconds or as a duration such as 5m (default: %(default)g)",
     )
 
 

@@ -19,7 +19,7 @@ from informer.cli.resource_names import resolve
 from informer.client.connection import connect
 from informer.client.discovery import document
 from informer.client.lister_watcher import ApiListerWatcher
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource, require_namespace
 
 if TYPE_CHECKING:
@@ -146,5 +146,5 @@ async def _exists(api: ConnectedClient, namespace: str) -> bool | None:
         await document(api, f"/api/v1/namespaces/{quote(namespace, safe='')}")
     except ApiError as error:
         # A server without namespaces answers 404 to every path; only one that has them names the one it misses.
-        return False if error.status == 404 and f'namespaces "{namespace}"' in error.message else None
+        return False if is_gone(error, namespace) else None
     return True

@@ -20,7 +20,7 @@ from informer.cli.errors import one_line
 from informer.client.discovery import Discovery
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import ApiListerWatcher, CallsApi
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 from informer.listerwatcher import storage_errors
@@ -136,7 +136,7 @@ class Search:
         try:
             await request(self._api, "GET", path, timeout=self._request_timeout)
         except ApiError as error:
-            if error.status == 404:  # deleted meanwhile
+            if is_gone(error):  # The object was deleted during the search.
                 return
             if not storage_errors.is_storage_error(error) or storage_errors.webhook_is_unreachable(error):
                 raise
