@@ -1,4 +1,4 @@
-"""The checks by their names, as `--check KIND:FIELD` asks for them and a diagnosis proposes them."""
+"""Maps the names in `--check KIND:FIELD` to checks. `scan --error` uses the same names to propose a check."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from informer.core.objects import KubeObject
 from informer.core.problems import JsonType, Problem
 
 UNKNOWN_FIELD = "no value is right for a field that the program does not know; rename or remove it"
-COMMA = "\\,"  # inside a word of --allow
+COMMA = "\\,"  # An escaped comma inside a value of --allow.
 
 
 def _required(path: str) -> FieldCheck:
@@ -24,7 +24,7 @@ def _required(path: str) -> FieldCheck:
 
 
 class _Absent(FieldCheck):
-    """A field that must not be there, since a strict decoder does not know it."""
+    """A check that a field is absent, for fields that a strict decoder rejects as unknown."""
 
     __slots__ = ()
 
@@ -45,11 +45,11 @@ KINDS: Mapping[str, Callable[[str], FieldCheck]] = {
 
 @frozen
 class CheckOption:
-    """One `--check`.
+    """One `--check` option.
 
     Attributes:
-        kind: one of `KINDS`.
-        check: the check of that field.
+        kind: The name of the check, a key of `KINDS`.
+        check: The check itself.
     """
 
     kind: str
@@ -57,15 +57,15 @@ class CheckOption:
 
     @classmethod
     def of(cls, kind: str, path: str, allow: Sequence[str] = ()) -> CheckOption:
-        """The check of a kind, which accepts the words of `allow` too.
+        """Create the check named `kind` for a field path. It also accepts the strings in `allow`.
 
         Raises:
-            ValueError: the path cannot be read, or an enum has no words.
+            ValueError: The path is malformed, or the kind is `enum` and `allow` is empty.
         """
         return cls(kind, of_type(path, "enum", allow=allow) if kind == "enum" else KINDS[kind](path).allowing(allow))
 
     @property
     def arguments(self) -> Sequence[str]:
-        """The words of a command line that ask for it."""
+        """The command-line arguments that request this check."""
         allow = [f"--allow={word.replace(',', COMMA)}" for word in self.check.allow]
         return ["--check", f"{self.kind}:{self.check.path}", *allow]

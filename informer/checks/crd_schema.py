@@ -1,11 +1,14 @@
-"""`checks.schema`: what a CRD's own schema would refuse, found in objects that are stored already.
+"""`checks.schema`, which finds stored objects that violate the schema of their CRD.
 
-The server validates an object when it is written, never when it is read. So a schema that becomes stricter leaves old objects
-as they are, until the next write of the changed field fails, or a typed client cannot read them.
+The API server validates an object when it is written, never when it is read. If a schema becomes stricter, existing
+objects therefore stay as they are until a write fails or a typed client cannot decode them.
 
-The schema is translated into JSON Schema. Two things differ from that (Kubernetes documentation, "Specifying a structural
-schema"): before it validates, the server prunes unknown fields and nulls and fills in defaults; and it has words of its own,
-`nullable` and `x-kubernetes-…`.
+1. `Translation` converts the structural schema to JSON Schema.
+2. `validator` extends the `jsonschema` library with Kubernetes' keywords, `nullable` and `x-kubernetes-*`.
+3. For each object, `prune_and_default` does what the API server does before it validates.
+4. `_problem` converts each validation error to a `Problem`.
+
+See "Specifying a structural schema" in the Kubernetes documentation.
 """
 
 from __future__ import annotations
@@ -36,7 +39,8 @@ LIST_TYPE = "x-kubernetes-list-type"
 _PRESERVE = "x-kubernetes-preserve-unknown-fields"
 _RULES = "x-kubernetes-validations"
 _TYPE_META = ("apiVersion", "kind", "metadata")
-# JSON Schema's words that a structural schema may use. Others (`$ref`, `uniqueItems` …) are refused by the server.
+# The keywords that are copied to the JSON Schema unchanged. The API server rejects others, such as `$ref` and
+# `uniqueItems`.
 _PLAIN = (
     *("enum", "exclusiveMaximum", "exclusiveMinimum", "format", "maximum", "maxItems", "maxLength", "maxProperties"),
     *("minimum", "minItems", "minLength", "minProperties", "multipleOf", "nullable", "pattern", "required", "type"),
@@ -83,12 +87,12 @@ _REASONS = {
 
 
 class SchemaCheck:
-    """A check by a CRD's schema; what `checks.schema` returns. Each object is checked by the schema of its own version.
+    """A check that validates each object against the CRD's schema for the object's version. See `checks.schema`.
 
     Attributes:
-        versions: of the CRD, the storage version first.
-        unjudged: constraints of the schema that are not checked here, as sentences: CEL rules, and what Python cannot
-            express. An object without problems may still break those.
+        versions: The names of the CRD's versions, with the storage version first.
+        unjudged: Descriptions of the constraints that this check does not evaluate: CEL rules, and patterns and
+            formats that it does not support. An object without problems may still violate them.
     """
 
     def __init__(self, crd: Mapping[str, Any]) -> None:
@@ -107,7 +111,7 @@ class SchemaCheck:
         return f"checks.schema({self._name}: {', '.join(self._schemas)})"
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """The problems that the server would find if the object were written now."""
+        """Yield the schema violations that the API server would report if the object were created now."""
         value = obj.to_dict()
         version = str(value.get("apiVersion", "")).rpartition("/")[2]
         schema = self._schemas.get(version) if version else next(iter(self._schemas.values()))
@@ -118,7 +122,7 @@ class SchemaCheck:
                 ("apiVersion",), json.dumps(value["apiVersion"]), reason, f"one of {known}", expected_types=("string",)
             )
             return
-        for name in ("apiVersion", "kind", "metadata"):  # the server has rules of its own for these
+        for name in ("apiVersion", "kind", "metadata"):  # The API server validates these separately.
             value.pop(name, None)
         prune_and_default(value, schema)
         validator = self._validators[version or next(iter(self._schemas))]
@@ -132,7 +136,8 @@ def _problem(error: Any, root: Schema, raw: bytes) -> Problem:
     word, path = str(error.validator), tuple(error.absolute_path)
     value = "" if error.instance is None and word in {"required", EMBEDDED} else _json(error.instance)
     if value.startswith(("{", "[")) and (stored := fields.value_at(raw, path)):
-        value = _json(raw_json.decode_json(stored))  # as the command will find it: not pruned, and without new defaults
+        # Report the stored value, before pruning and defaulting, because the fix command tests for it.
+        value = _json(raw_json.decode_json(stored))
     expected = _EXPECTED.get(word)
     named = word == EMBEDDED and path[-1] != "metadata"
     field_schema = schema_at(root, path)
@@ -151,7 +156,7 @@ def _json(value: object) -> str:
 
 
 def version_schema(crd: Mapping[str, Any], version: str) -> Schema:
-    """The schema of one version of a CRD; empty when it has none."""
+    """Return the schema of one version of a CRD, or an empty mapping if there is none."""
     try:
         return _read(crd)[1].get(version, {})
     except ValueError:
@@ -159,7 +164,7 @@ def version_schema(crd: Mapping[str, Any], version: str) -> Schema:
 
 
 def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
-    """The places at which a schema takes any string, or anything at all."""
+    """Yield the field paths at which a schema accepts any string or preserves unknown fields."""
     if schema.get(_PRESERVE) or ("string" in types_of(schema) and not {"enum", "format", "pattern"} & schema.keys()):
         yield path
     for name, part in schema.get("properties", {}).items():
@@ -171,7 +176,7 @@ def open_places(schema: Schema, path: Steps = ()) -> Iterator[Steps]:
 
 
 def schema_at(schema: Schema, path: Iterable[str | int]) -> Schema:
-    """The part of a structural schema that describes one place; empty where it says nothing."""
+    """Return the part of a structural schema that describes a field path, or an empty mapping if it is undeclared."""
     for part in path:
         others = schema.get("items" if isinstance(part, int) else "additionalProperties")
         found = schema.get("properties", {}).get(part, others)
@@ -180,21 +185,21 @@ def schema_at(schema: Schema, path: Iterable[str | int]) -> Schema:
 
 
 def types_of(schema: Schema) -> tuple[JsonType, ...]:
-    """The JSON types that a part of a structural schema allows; none when it does not say."""
+    """Return the JSON types that a field's schema allows, or an empty tuple if it declares none."""
     if schema.get(INT_OR_STRING):
         return ("integer", "string")
     return (schema["type"],) if schema.get("type") in get_args(JsonType) else ()
 
 
 def _require_shapes(schema: Schema, where: str) -> None:
-    """Refuse a keyword with the wrong type, as the server does. Otherwise the objects would be blamed for it."""
+    """Reject a schema keyword whose value has the wrong type. Otherwise valid objects would be reported as invalid."""
     for word, (types, expected) in _SHAPES.items():
         if word in schema and not isinstance(schema[word], types):
             raise ValueError(f"{word} of the schema at {where or 'its root'} must be {expected}")
 
 
 def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
-    """The root schema without the members for which the server has rules of its own."""
+    """Return the root schema without `apiVersion`, `kind` and `metadata`, which the API server validates separately."""
     _require_shapes(schema, "")
     own = {"apiVersion", "kind", "metadata"}
     properties = {name: part for name, part in (schema.get("properties") or {}).items() if name not in own}
@@ -203,12 +208,12 @@ def _prepared(schema: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def as_stored(value: Any, *, data: bool = False, names: bool = False) -> Any:
-    """Return a CRD as the server stores it: a keyword without a value is absent, and a date that PyYAML made is text again.
+    """Normalize a CRD from a file as the API server would: drop null keywords, and turn PyYAML's dates into strings.
 
     Args:
-        value: the CRD, or a part of it.
-        data: the part is a value for an object, in which null counts.
-        names: its keys are names of fields, not keywords.
+        value: The CRD, or a part of it.
+        data: Whether the part is inside `default` or `enum`, where null is a real value.
+        names: Whether the part's keys are field names instead of keywords.
     """
     if isinstance(value, Mapping):
         return {
@@ -224,7 +229,7 @@ def as_stored(value: Any, *, data: bool = False, names: bool = False) -> Any:
 
 
 def _read(crd: Mapping[str, Any]) -> tuple[str, dict[str, Mapping[str, Any]]]:
-    """The name of a CRD, and its schemas by version, the storage version's first."""
+    """Return the name of a CRD and its schemas by version, with the storage version first."""
     if not isinstance(crd, Mapping) or crd.get("kind", "CustomResourceDefinition") != "CustomResourceDefinition":
         kind = crd.get("kind") if isinstance(crd, Mapping) else type(crd).__name__
         raise ValueError(f"expected a CustomResourceDefinition, got {kind!s:.100}")
@@ -250,19 +255,19 @@ def _member(value: Any, *path: str) -> Any:
 
 @define
 class Translation:
-    """Turns structural schemas into JSON Schema; remembers what it could not carry over.
+    """Converts structural schemas to JSON Schema, and records the constraints that it has to leave out.
 
     Attributes:
-        unjudged: constraints of the schema that are not checked here, as sentences.
+        unjudged: A description of each constraint that was left out.
     """
 
     unjudged: list[str] = field(factory=list)
 
     def __call__(self, schema: Any, where: str = "") -> dict[str, Any]:
-        """The JSON Schema of one place.
+        """Return the JSON Schema for the schema of the field at path `where`.
 
         Raises:
-            ValueError: no schema; the message says where.
+            ValueError: The schema is malformed. The message gives the path.
         """
         if not isinstance(schema, Mapping):
             text = f"the schema at {where or 'its root'} is {type(schema).__name__}, not an object"
@@ -297,10 +302,10 @@ class Translation:
 
 
 def prune_and_default(value: Any, schema: Schema) -> None:
-    """Prune and default in place, as the server does when it reads an object from its store.
+    """Prune and default an object in place, as the API server does when it reads the object from etcd.
 
-    Unknown fields go, unless they are preserved; nulls of object members go where they are not nullable, also the unknown
-    ones' (so an object with nothing but nulls may end below `minProperties`); members that are absent get their defaults.
+    Unknown fields are removed unless the schema preserves them. Null fields are removed unless they are nullable,
+    which can take an object below `minProperties`. Absent fields then get their defaults.
     """
     if isinstance(value, MutableMapping):
         properties, others = schema.get("properties", {}), schema.get("additionalProperties")
@@ -325,13 +330,13 @@ def prune_and_default(value: Any, schema: Schema) -> None:
 
 
 def re2_pattern(pattern: str) -> re.Pattern[str]:
-    r"""A pattern of Go's regexp package as Python's.
+    r"""Compile a Go (RE2) regular expression with Python's `re`.
 
-    Only what means something else in Python is rewritten: `$` is the very end of the text, `\s` knows no vertical tab,
-    classes such as `\d` are ASCII.
+    Constructs that differ are rewritten to keep Go's meaning: `$` matches only at the very end, `\s` excludes the
+    vertical tab, and classes such as `\d` match only ASCII.
 
     Raises:
-        ValueError: it uses what Python's `re` does not know, such as `\pL` or `[[:alpha:]]`.
+        ValueError: The pattern uses syntax that `re` lacks, such as `\pL` or `[[:alpha:]]`.
     """
     parts: list[str] = []
     inside, position = False, 0  # inside a character class
@@ -356,10 +361,10 @@ def re2_pattern(pattern: str) -> re.Pattern[str]:
 
 
 def validator(schema: Schema) -> Any:
-    """Return a validator of the library `jsonschema` for a translated schema.
+    """Return a `jsonschema` validator for a translated schema.
 
     Raises:
-        ImportError: the library is not installed.
+        ImportError: `jsonschema` is not installed.
     """
     try:
         library = import_module("jsonschema")
@@ -387,7 +392,8 @@ def validator(schema: Schema) -> Any:
     return extended(schema)
 
 
-# What follows are keywords in the form that jsonschema wants: (validator, the keyword's value, the instance, the schema).
+# The following functions implement schema keywords. jsonschema calls them with the validator, the keyword's value, the
+# instance and the schema. A first argument `invalid` is jsonschema's ValidationError class.
 
 
 def _type(invalid: Any, _: Any, wanted: str, value: Any, schema: Schema) -> Iterator[Any]:
@@ -406,7 +412,7 @@ def _int_or_string(invalid: Any, _: Any, wanted: bool, value: Any, schema: Schem
 def _unless_null(
     plain: Callable[..., Iterator[Any]], known: Any, parts: Any, value: Any, schema: Schema
 ) -> Iterator[Any]:
-    """The server only asks `type` and `enum` of the field itself about a null."""
+    """Apply a keyword unless the value is null. The API server checks a null only against `type` and `enum`."""
     if value is not None:
         yield from plain(known, parts, value, schema)
 
@@ -414,9 +420,10 @@ def _unless_null(
 def _multiple_of(invalid: Any, _: Any, factor: float, value: Any, _schema: Schema) -> Iterator[Any]:
     if isinstance(value, bool) or not isinstance(value, int | float):
         return
-    if isinstance(value, int):  # the server takes the factor for an integer, too: nothing is a multiple of 0.5
+    # For an integer, the API server truncates the factor, so no integer is a multiple of 0.5.
+    if isinstance(value, int):
         fits = factor >= 1 and value % int(factor) == 0
-    else:  # 19.99 is a multiple of 0.01, although neither is a binary fraction
+    else:  # Allow for rounding errors, so that 19.99 is a multiple of 0.01.
         fits = abs(math.remainder(value, factor)) <= 1e-9 * abs(value)
     if not fits:
         yield invalid("not a multiple")
@@ -451,7 +458,7 @@ def _list_type(invalid: Any, _: Any, kind: str, value: Any, schema: Schema) -> I
     seen: set[str] = set()
     for number, item in enumerate(value):
         if kind == "map" and not isinstance(item, Mapping):
-            continue  # of the wrong type, which `items` says
+            continue  # The `items` keyword reports the wrong type.
         identity = repr(_ordered({key: item.get(key) for key in keys} if kind == "map" else item))
         if identity in seen:
             yield invalid(f"the same {'keys' if kind == 'map' else 'item'} twice", path=(number,), instance=item)
@@ -476,7 +483,7 @@ def _embedded(invalid: Any, _: Any, wanted: bool, value: Any, _schema: Schema) -
 
 
 def json_type(value: object) -> str:
-    """`a string`, `null`, … for a sentence."""
+    """Return a value's JSON type as a phrase for messages, such as `a string` or `null`."""
     names = {str: "a string", bool: "a boolean", list: "a list", dict: "an object", type(None): "null"}
     if isinstance(value, int | float) and not isinstance(value, bool):
         return "an integer" if isinstance(value, int) else "a number"
@@ -499,7 +506,7 @@ def _is_a(wanted: str, value: object) -> bool:
             return isinstance(value, Mapping)
         case "number":
             return isinstance(value, int | float)
-        case "integer":  # the server holds integers in 64 bits, and 1.0 for 1
+        case "integer":  # The API server has 64-bit integers, and accepts 1.0 as 1.
             return isinstance(value, int | float) and value == int(value) and -(1 << 63) <= value < 1 << 63
     return False
 
@@ -509,7 +516,7 @@ def _same(one: object, other: object) -> bool:
 
 
 def _ordered(value: Any) -> Any:
-    """Equal JSON values as texts that are equal: members sorted, 1.0 as 1; `True` and `1` differ."""
+    """Normalize a value so that equal JSON has an equal `repr`. Keys are sorted, 1.0 becomes 1, and True stays True."""
     if isinstance(value, Mapping):
         return sorted((name, _ordered(member)) for name, member in value.items())
     if isinstance(value, list):

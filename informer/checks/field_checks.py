@@ -1,4 +1,4 @@
-"""Ready-made checks: one field, one rule about its JSON text."""
+"""The built-in checks, each of which validates the JSON of one field."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ from informer.core.problems import (
 
 __all__ = ["Check", "FieldCheck", "SchemaCheck", "duration", "int_or_string", "quantity", "schema", "timestamp"]
 
-# So many objects tell which of the paths that they lack may be misspelt.
+# The number of objects in which `MisspeltPaths` looks for similar field names.
 _EXAMPLES = 3
 
 
 class Check(Protocol):
-    """Checks one object: returns every problem it has, nothing when it is good. Synchronous and without side effects."""
+    """A function that validates one object. It must be synchronous and have no side effects."""
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """The problems of this object."""
+        """Return all problems of the object, or an empty iterable if it is valid."""
         ...
 
 
 def as_words(words: Iterable[str]) -> tuple[str, ...]:
-    """The words of `allow=` as a tuple.
+    """Convert the argument `allow` to a tuple.
 
     Raises:
-        TypeError: it is a single string, or has something else than strings in it.
+        TypeError: It is a single string, or contains something other than strings.
     """
     found = tuple(words)
     if isinstance(words, str) or not all(isinstance(word, str) for word in found):
@@ -55,26 +55,30 @@ def as_words(words: Iterable[str]) -> tuple[str, ...]:
 
 @frozen
 class FieldCheck:
-    """A rule for one field, or for every item or value below `[*]`.
+    """A check that applies a rule to one field, or to every item or value that `[*]` selects.
 
-    An absent field is no problem unless it is `required`; a null one is when `nullable` is False. A null parent counts as absent, as Go's decoders
-    count it. A parent of another type, such as a list where the path goes through an object, is a problem at the parent:
-    the field could not be read by any typed decoder.
+    An absent field is valid unless it is `required`. A null field is valid unless `nullable` is False. A null parent
+    counts as absent, as it does in Go. A parent of the wrong type, such as a list where the path expects an object,
+    is reported as a problem of that parent, because no typed decoder could read the field.
 
     Attributes:
-        path: `spec.nodeDrainTimeout`; `[*]` for every item of a list or every value of a map: `spec.groups[*].tenant`,
-            `spec.limits[*]`; a member whose name is not plain stands in brackets: `spec.limits["example.test/gpu"]`.
-        rule: from the field's raw JSON (no white space around it) to the reason why it is refused, or None. It must return
-            the same for the same bytes every time.
-        expected: what would be accepted, for the report and the placeholder of a fix command; shown for sensitive objects, too.
-        nullable: whether null is as good as absent.
-        expected_types: the JSON types that a right value can have; see `Problem`.
-        allow: strings that are accepted whatever the rule says, such as `Never` for a duration.
-        required: the field must be there wherever its parent is.
+        path: The field path, such as `spec.nodeDrainTimeout`. `[*]` selects every item of a list or value of a map,
+            as in `spec.groups[*].tenant`. Quote a name with special characters in brackets, as in
+            `spec.limits["example.test/gpu"]`.
+        rule: A function that takes the field's JSON, without surrounding whitespace, and returns why the value is
+            invalid, or None. It must be deterministic, because its results are cached.
+        expected: A short description of a valid value, for reports and fix commands. It is also shown for sensitive
+            resources.
+        nullable: Whether null is accepted, like an absent field.
+        expected_types: The JSON types that a valid value can have, such as `("integer",)`, or empty if unknown. They
+            determine whether a fix command quotes the new value.
+        allow: Strings that are accepted regardless of the rule, such as `Never` for a duration.
+        required: Whether the field must be present whenever its parent is.
         expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters.
+            If so, the log shows a short `kubectl patch` command for a string field instead of `kubectl edit`.
 
     Raises:
-        ValueError: the path cannot be read, or an expected type is none of JSON's.
+        ValueError: The path is malformed, or `expected_types` contains a name that is not a JSON type.
     """
 
     path: str
@@ -100,7 +104,7 @@ class FieldCheck:
             object.__setattr__(self, name, value)
 
     def allowing(self, words: Iterable[str]) -> FieldCheck:
-        """The same check, which accepts these strings too, and says so in what it expects."""
+        """Return a copy of the check that also accepts the given strings and lists them in `expected`."""
         words = as_words(words)
         return evolve(
             self,
@@ -111,7 +115,7 @@ class FieldCheck:
         )
 
     def judge(self, raw: bytes) -> str | None:
-        """Apply the rule, and `nullable` to null."""
+        """Return why the JSON of one value is invalid, or None. This applies `nullable`, `allow` and `rule`."""
         if raw == b"null":
             return None if self.nullable else "must not be null"
         if self.allow and raw.startswith(b'"') and formats.string_of(raw)[0] in self.allow:
@@ -119,10 +123,10 @@ class FieldCheck:
         return self.rule(raw)
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """Every problem of the field in this object.
+        """Yield the problems of the field in an object.
 
         Raises:
-            ValueError: the object's bytes are not valid JSON.
+            ValueError: The object is not valid JSON.
         """
         for found in fields.find(obj.raw, self.steps, absent=self.required):
             if found.wanted:
@@ -139,7 +143,11 @@ class FieldCheck:
                 )
 
     def _in_the_way(self, parent: Found) -> Problem:
-        """The problem of a parent. Go prints paths without their lists, so with a list of objects the path is the likelier fault."""
+        """Return the problem of a parent that has the wrong type.
+
+        Go's errors omit lists from field paths. If the parent is a list of objects, the check's path therefore
+        probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
+        """
         depth, advice = len(parent.path), ""
         if _is_list_of_objects(parent.raw):
             meant = path_text((*self.steps[:depth], *_with_lists(parent.raw, self.steps[depth:])))
@@ -154,7 +162,7 @@ def _is_list_of_objects(raw: bytes) -> bool:
 
 
 def _with_lists(raw: bytes, steps: Steps) -> Steps:
-    """The steps with a `[*]` added for each list that is in their way."""
+    """Return the path with `[*]` inserted wherever the object has a list of objects that the path does not expect."""
     for found in _find(raw, steps):
         if found.wanted and _is_list_of_objects(found.raw):
             depth = len(found.path)
@@ -167,26 +175,26 @@ def _text(raw: bytes) -> str:
 
 
 class UnseenPaths:
-    """The paths of checks that no object has had so far. A misspelt one would let every object pass, unnoticed."""
+    """Tracks the paths of checks that no object has had so far. A misspelled path would silently pass every object."""
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
         self._left = {check.path: check.steps for check in checks}
 
     def look_into(self, raw: bytes) -> None:
-        """Take an object's bytes into account."""
+        """Mark the paths that exist in this object as seen."""
         for path in [path for path, steps in self._left.items() if _find(raw, steps)]:
             del self._left[path]
 
     def paths(self) -> Sequence[str]:
-        """The paths that are left."""
+        """Return the paths that have not been seen."""
         return tuple(self._left)
 
 
 class MisspeltPaths(UnseenPaths):
-    """The unseen paths that look misspelt, since an object has a similar name in their place.
+    """Tracks the unseen paths that look misspelled, because an object has a field with a similar name.
 
-    The others are mostly optional fields. To look for them in all of a large list would double what the checks cost, so they are
-    given up after a few objects.
+    Other unseen paths are usually just optional fields. They are dropped after a few objects, because looking for
+    them in a whole large list would double the cost of the checks.
     """
 
     def __init__(self, checks: Iterable[FieldCheck]) -> None:
@@ -195,8 +203,8 @@ class MisspeltPaths(UnseenPaths):
         self._examples = _EXAMPLES
 
     def look_into(self, raw: bytes) -> None:
-        """Take an object's bytes into account."""
-        if not self._left:  # nearly always
+        """Mark the paths that exist in this object as seen, and look for similar names in the first few objects."""
+        if not self._left:  # The usual case.
             return
         super().look_into(raw)
         if self._examples:
@@ -206,12 +214,12 @@ class MisspeltPaths(UnseenPaths):
                 self._left = {path: steps for path, steps in self._left.items() if path in self._similar}
 
     def names(self) -> Mapping[str, str]:
-        """The similar name for each path."""
+        """Return the similar field name for each path that looks misspelled."""
         return {path: self._similar[path] for path in self._left if path in self._similar}
 
 
 def _similar_name(raw: bytes, steps: Steps) -> str:
-    """The name in an object that is most like the last one of a path; empty when there is none."""
+    """Return the sibling field whose name is closest to the last name of the path, or "" if none is close."""
     last = max(i for i, step in enumerate(steps) if step is not None)
     parents = [found.raw for found in _find(raw, steps[:last]) if found.raw.startswith(b"{")]
     names = [name for parent in parents for name in fields.object_members(parent)]
@@ -219,7 +227,7 @@ def _similar_name(raw: bytes, steps: Steps) -> str:
 
 
 def _find(raw: bytes, steps: Steps) -> Sequence[Found]:
-    """Everything at a path; nothing in what is no JSON."""
+    """Return the results of `fields.find`, or nothing if the input is not valid JSON."""
     try:
         return [*fields.find(raw, steps)]
     except ValueError:
@@ -227,10 +235,10 @@ def _find(raw: bytes, steps: Steps) -> Sequence[Found]:
 
 
 def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:
-    """Several checks as a tuple.
+    """Convert the argument `checks` to a tuple.
 
     Raises:
-        TypeError: it is a single check.
+        TypeError: It is a single check instead of a collection.
     """
     if callable(checks):
         raise TypeError("`checks` are several, even if there is one: checks=[…]")
@@ -238,10 +246,10 @@ def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:
 
 
 def require_metadata_checks(checks: Iterable[Check]) -> None:
-    """Refuse checks that would find every object good when there is nothing but metadata.
+    """Reject checks that look outside `metadata`, because with `metadata_only=True` they would pass every object.
 
     Raises:
-        ValueError: names the first one.
+        ValueError: There is such a check. The message names the first.
     """
     for check in checks:
         if isinstance(check, SchemaCheck) or (isinstance(check, FieldCheck) and check.steps[0] != "metadata"):
@@ -251,15 +259,16 @@ def require_metadata_checks(checks: Iterable[Check]) -> None:
             )
 
 
-# A name that is not plain has to stand in brackets: taken for one, `{.spec.refresh}` or `/spec/refresh` would find nothing.
+# A name with special characters must be quoted in brackets. Otherwise a JSONPath such as `{.spec.refresh}` or a pointer
+# such as `/spec/refresh` would be accepted as a field name that never matches.
 _STEP = re.compile(r'\[\*\]|\["((?:[^"\\]|\\.)+)"\]|(?:^(?!\$)|(?<=.)\.)([A-Za-z_$][A-Za-z0-9_$-]*)')
 
 
 def parse_path(text: str) -> Steps:
-    """Read the path of a check; None stands for `[*]`.
+    """Parse the field path of a check. None in the result stands for `[*]`.
 
     Raises:
-        ValueError: it is not such a path.
+        ValueError: The path is malformed.
     """
     steps: list[str | None] = []
     position = 0
@@ -279,21 +288,44 @@ def parse_path(text: str) -> Steps:
 
 
 def duration(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
-    """The field is a Go duration in a string, as metav1.Duration reads it: `10m`, `1h30m`, never a bare `1`.
+    """Return a check that a field is a Go duration string, as `metav1.Duration` requires: `10m` or `1h30m`, not `1`.
 
-    Set `nullable=False` where the Go type is no pointer: there null is as bad as `""`. `allow` names words that the program
-    takes as well, such as `["Never"]`; `quantity` and `timestamp` have it too.
+    Args:
+        path: The field path, such as `spec.timeout`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field. Pass False if the Go field is not a pointer,
+            because Go then rejects null.
+        allow: Strings that are accepted as well, such as `["Never"]`.
+
+    Raises:
+        ValueError: The path is malformed.
     """
     return _string_check(path, formats.duration_rule, A_DURATION, nullable).allowing(allow)
 
 
 def quantity(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
-    """The field is a resource.Quantity: `500m`, `1.5Gi`, or a bare number."""
+    """Return a check that a field is a `resource.Quantity`, such as `500m`, `1.5Gi` or a JSON number.
+
+    Args:
+        path: The field path, such as `spec.limits[*]`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field.
+        allow: Strings that are accepted as well, such as `["unlimited"]`.
+
+    Raises:
+        ValueError: The path is malformed.
+    """
     return _string_check(path, formats.quantity_rule, A_QUANTITY, nullable).allowing(allow)
 
 
 def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
-    """The field is an intstr.IntOrString: a 32-bit integer or any string. `true` is neither."""
+    """Return a check that a field is an `intstr.IntOrString`: a 32-bit integer or any string.
+
+    Args:
+        path: The field path, such as `spec.maxSurge`. `[*]` selects every item of a list or value of a map.
+        nullable: Whether null is accepted, like an absent field.
+
+    Raises:
+        ValueError: The path is malformed.
+    """
     expected = "an integer or a string such as 25%"
     return FieldCheck(path, formats.int_or_string_rule, expected, nullable, expected_types=("integer", "string"))
 
@@ -301,10 +333,17 @@ def int_or_string(path: str, *, nullable: bool = True) -> FieldCheck:
 def timestamp(
     path: str, *, go_type: Literal["Time", "MicroTime"] = "Time", nullable: bool = True, allow: Iterable[str] = ()
 ) -> FieldCheck:
-    """The field is an RFC 3339 timestamp, as metav1.Time reads it, or metav1.MicroTime, which wants six digits of fraction.
+    """Return a check that a field is an RFC 3339 timestamp that Kubernetes' Go types can parse.
+
+    Args:
+        path: The field path, such as `status.lastSeen`. `[*]` selects every item of a list or value of a map.
+        go_type: `Time` for `metav1.Time`, or `MicroTime` for `metav1.MicroTime`, which requires exactly six
+            fractional digits.
+        nullable: Whether null is accepted, like an absent field.
+        allow: Strings that are accepted as well, such as `["Never"]`.
 
     Raises:
-        ValueError: there is no such type.
+        ValueError: The path is malformed, or `go_type` is unknown.
     """
     if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type is {go_type!r}; it must be 'Time' or 'MicroTime'")
@@ -317,17 +356,17 @@ def _string_check(path: str, rule: fields.ValueValidator, expected: str, nullabl
 
 
 def schema(crd: Mapping[str, Any]) -> SchemaCheck:
-    """The whole object is what a CRD's schema asks for: finds stored objects that a later schema would reject.
+    """Return a check that validates whole objects against a CRD's schema, to find stored objects that violate it.
 
-    Checked as the API server would check the object if it were written anew: unknown fields are pruned and defaults filled in
-    first. CEL rules are not run; `unjudged` of the result names them. It decodes each object and costs a millisecond for a
-    large one: for scans rather than for busy informers.
+    Like the API server on a write, the check first prunes unknown fields and applies defaults. It does not evaluate
+    CEL rules, and lists them in its attribute `unjudged`. It decodes every object, which takes about a millisecond
+    for a large one, so it suits scans better than busy informers.
 
     Args:
-        crd: the CustomResourceDefinition (apiextensions.k8s.io/v1), as read from YAML or from a server.
+        crd: The CustomResourceDefinition (`apiextensions.k8s.io/v1`) as a dict, from a YAML file or the API server.
 
     Raises:
-        ImportError: the extra is not installed: `pip install 'kube-informer[schema]'`.
-        ValueError: no CRD, or one without a schema.
+        ImportError: The `schema` extra is missing. Run `pip install 'kube-informer[schema]'`.
+        ValueError: `crd` is not a CRD, or one of its versions has no valid schema.
     """
     return SchemaCheck(crd)

@@ -1,7 +1,7 @@
-"""The text formats that Kubernetes objects carry inside plain strings, exactly as Go reads them.
+"""Validates Kubernetes' string formats (durations, quantities and timestamps) exactly as Go parses them.
 
-Each `…_problem` function returns why a text is refused, or None when Go would read it. The `…_rule` functions do the same for
-the raw JSON of a field and know which JSON types Go's decoders take for it.
+Each `*_problem` function takes a string and returns why Go would reject it, or None. Each `*_rule` function does the
+same for the JSON of a field, and also checks its JSON type.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from datetime import date
 from informer.codec import raw_json
 from informer.core.problems import readable
 
-# Go's time.ParseDuration, unit by unit; both micro signs (U+00B5 and U+03BC) are units.
+# The units of Go's time.ParseDuration in nanoseconds. Go accepts both the micro sign (U+00B5) and Greek mu (U+03BC).
 _UNITS = {
     "ns": 1,
     "us": 1_000,
@@ -29,17 +29,16 @@ _UNIT_LIST = "ns, us, ms, s, m, h"
 
 
 class DurationError(ValueError):
-    """The text is no Go duration; the message says why."""
+    """A string is not a valid Go duration. The message says why."""
 
 
 def parse_duration(text: str) -> int:
-    """Read a Go duration, such as `1h30m` or `-1.5h`, as whole nanoseconds.
+    """Parse a Go duration, such as `1h30m` or `-1.5h`, and return it in nanoseconds.
 
-    The arithmetic is Go's, including its one float: fractions of a unit are rounded as `time.ParseDuration` rounds them,
-    and what does not fit into 63 bits is refused.
+    The result equals that of `time.ParseDuration`, including its floating-point rounding of fractions.
 
     Raises:
-        DurationError: Go would refuse the text.
+        DurationError: Go would reject the string, for example because it overflows a signed 64-bit integer.
     """
     sign, rest = text[:1], text
     if sign in {"-", "+"}:
@@ -71,7 +70,7 @@ def parse_duration(text: str) -> int:
 
 
 def _whole(digits: str) -> int:
-    # Zeros are taken off first: Python refuses to read more than 4,300 digits, Go does not mind leading zeros.
+    # Go accepts any number of leading zeros, but Python's `int()` rejects more than 4,300 digits.
     digits = digits.lstrip("0")
     if len(digits) > 19:
         raise DurationError("it is longer than 290 years")
@@ -92,7 +91,7 @@ def _fraction(text: str | None, unit: int) -> int:
 
 
 def duration_problem(text: str) -> str | None:
-    """Why Go's `time.ParseDuration` refuses this text, or None."""
+    """Return why Go's `time.ParseDuration` rejects a string, or None."""
     try:
         parse_duration(text)
     except DurationError as error:
@@ -100,7 +99,8 @@ def duration_problem(text: str) -> str | None:
     return None
 
 
-# What resource.ParseQuantity cuts a text into; every part may be empty, and what is left over is an error.
+# Splits a quantity into number and suffix as resource.ParseQuantity does. Both may be empty, and any remaining input is
+# an error.
 _QUANTITY = re.compile(r"[+-]?([0-9]*(?:\.[0-9]*)?)([eEinumkKMGTP]*(?:[+-]?[0-9]*))")
 _SUFFIXES = frozenset({"", *"numkMGTPE", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"})
 _EXPONENT = re.compile(r"[eE][+-]?[0-9]+")
@@ -108,14 +108,14 @@ _SUFFIX_LIST = "n, u, m, k, M, G, T, P, E, Ki, Mi, Gi, Ti, Pi, Ei or an exponent
 
 
 def split_quantity(text: str) -> tuple[str, str]:
-    """The digits and the suffix of a text that `quantity_problem` accepts."""
+    """Return the unsigned number and the suffix of a valid quantity."""
     match = _QUANTITY.match(text)
     assert match is not None
     return match[1], match[2]
 
 
 def quantity_problem(text: str) -> str | None:
-    """Why Kubernetes' `resource.ParseQuantity` refuses this text, or None."""
+    """Return why Kubernetes' `resource.ParseQuantity` rejects a string, or None."""
     if not text:
         return "not a quantity: it is empty"
     match = _QUANTITY.match(text)
@@ -128,14 +128,14 @@ def quantity_problem(text: str) -> str | None:
         return "not a quantity: the exponent is too large"
     if not exponent and suffix not in _SUFFIXES:
         return f"not a quantity: unknown unit {_quoted(suffix)}; units are {_SUFFIX_LIST}"
-    # Go reads a missing number as zero, but only in its faster way, for what has few digits.
+    # Go treats a missing number as zero, but only on its int64 fast path, which these suffixes do not take.
     if number in {"", "."} and (suffix in {"Pi", "Ei"} or (exponent and int(suffix[1:]) < -9)):
         return "not a quantity: there is no number"
     return None
 
 
 def _fits(digits: str, bits: int) -> bool:
-    """True when a decimal integer fits into a signed one of so many bits."""
+    """Return whether a decimal string fits into a signed integer of the given width."""
     negative = digits.startswith("-")
     digits = digits.lstrip("+-").lstrip("0")
     limit = (1 << (bits - 1)) - (not negative)
@@ -148,10 +148,11 @@ _TIME = re.compile(
 
 
 def time_problem(text: str, *, micro: bool = False) -> str | None:
-    """Why Kubernetes refuses this text for a metav1.Time, or for a metav1.MicroTime, or None.
+    """Return why Kubernetes rejects a string as a `metav1.Time`, or with `micro` as a `metav1.MicroTime`, or None.
 
-    Go's `time.Parse` is more generous than RFC 3339: an hour of one digit, a comma, an offset of up to 24:60, any fraction of
-    a second. A MicroTime must have exactly six digits of it. `T` and `Z` are in upper case, and there is no leap second.
+    Go's `time.Parse` is more lenient than RFC 3339: it accepts a one-digit hour, a decimal comma and an offset of up
+    to 24:60. It requires an uppercase `T` and `Z`, and rejects leap seconds. A `MicroTime` must have exactly six
+    fractional digits.
     """
     match = _TIME.fullmatch(text)
     if match is None:
@@ -159,7 +160,7 @@ def time_problem(text: str, *, micro: bool = False) -> str | None:
     year, month, day, hour, minute, second = (int(part) for part in match.groups()[:6])
     fraction, offset_hours, offset_minutes = match.groups()[6:]
     try:
-        date(year or 2000, month, day)  # year 0 is a leap year and unknown to Python
+        date(year or 2000, month, day)  # Python has no year 0, so use another leap year.
     except ValueError:
         return "not an RFC 3339 timestamp: there is no such day"
     if hour > 23 or minute > 59 or second > 59 or int(offset_hours or 0) > 24 or int(offset_minutes or 0) > 60:
@@ -170,27 +171,27 @@ def time_problem(text: str, *, micro: bool = False) -> str | None:
 
 
 def duration_rule(raw: bytes) -> str | None:
-    """As metav1.Duration: a JSON string that holds a Go duration. A bare number is refused, as Go refuses it."""
+    """Validate JSON as a `metav1.Duration`, which must be a string. Go rejects a JSON number."""
     text, wrong_type = string_of(raw)
     return wrong_type or duration_problem(text)
 
 
 def time_rule(raw: bytes) -> str | None:
-    """As metav1.Time: a JSON string that holds an RFC 3339 timestamp."""
+    """Validate JSON as a `metav1.Time`, which is a string with an RFC 3339 timestamp."""
     text, wrong_type = string_of(raw)
     return wrong_type or time_problem(text)
 
 
 def micro_time_rule(raw: bytes) -> str | None:
-    """As metav1.MicroTime: the same with six digits of fraction."""
+    """Validate JSON as a `metav1.MicroTime`, which is an RFC 3339 timestamp with six fractional digits."""
     text, wrong_type = string_of(raw)
     return wrong_type or time_problem(text, micro=True)
 
 
 def quantity_rule(raw: bytes) -> str | None:
-    """As resource.Quantity: a JSON string or a bare number.
+    """Validate JSON as a `resource.Quantity`, which is a string or a number.
 
-    Its decoder takes off quotes and white space and never looks at JSON escapes; neither does this.
+    Like the Go decoder, this strips the quotes and whitespace but does not interpret JSON escapes.
     """
     kind = json_type(raw)
     if kind not in {"a string", "a number"}:
@@ -206,7 +207,7 @@ _INTEGER = re.compile(rb"-?[0-9]+")
 
 
 def int_or_string_rule(raw: bytes) -> str | None:
-    """As intstr.IntOrString: a JSON string, or a whole number of 32 bits. `true` is neither."""
+    """Validate JSON as an `intstr.IntOrString`, which is a string or a 32-bit integer."""
     kind = json_type(raw)
     if kind == "a string":
         return string_of(raw)[1]
@@ -218,7 +219,7 @@ def int_or_string_rule(raw: bytes) -> str | None:
 
 
 def string_of(raw: bytes) -> tuple[str, str | None]:
-    """The text of a JSON string, or why there is none."""
+    """Decode a JSON string. Return the string and None, or "" and the reason why the JSON is not a valid string."""
     kind = json_type(raw)
     if kind != "a string":
         return "", f"{kind}, not a string"
@@ -229,7 +230,7 @@ def string_of(raw: bytes) -> tuple[str, str | None]:
 
 
 def json_type(raw: bytes) -> str:
-    """The type of a JSON text for a sentence: `a string`, `a list`, `null`."""
+    """Return the type of undecoded JSON as a phrase for messages, such as `a string`, `a list` or `null`."""
     names = {b'"': "a string", b"{": "an object", b"[": "a list", b"t": "a boolean", b"f": "a boolean"}
     if raw[:4] == b"null":
         return "null"
@@ -237,7 +238,7 @@ def json_type(raw: bytes) -> str:
 
 
 def _quoted(text: str) -> str:
-    """Someone else's text inside a reason: short, ASCII, in quotes."""
+    """Quote, escape and truncate a part of an untrusted value for use in a message."""
     text = readable(text)
     short = ascii(text[:16])
     return f"{short}..." if len(text) > 16 else short

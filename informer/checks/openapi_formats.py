@@ -1,4 +1,4 @@
-"""The `format`s of a CRD's schema as the API server checks them (kube-openapi's strfmt), not as JSON Schema has them."""
+"""Validates the `format` keyword of a CRD's schema as the API server's strfmt does, which differs from JSON Schema."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from informer.checks.formats import duration_problem
 
-# Checked by the server and by nothing here; formats it does not know either are left out of both.
+# Formats that the API server validates but this module does not. Both ignore formats that the server does not know.
 UNJUDGED = frozenset(
     {"bsonobjectid", "creditcard", "email", "hexcolor", "hostname", "isbn", "isbn10", "isbn13", "rgbcolor", "ssn"}
     | {"k8s-long-name", "k8s-short-name"}
@@ -18,12 +18,12 @@ UNJUDGED = frozenset(
 
 
 def problem(name: str, value: object, kind: str) -> str | None:
-    """Why a value is not of this format, or None: also for an unknown format, and for a value of another type.
+    """Return why a value does not have a format, or None. An unknown format, or one for another type, gives None.
 
     Args:
-        name: the format.
-        value: what stands in the object.
-        kind: the declared type, since the integer formats bound integers and the others strings.
+        name: The format.
+        value: The field's value.
+        kind: The field's declared type. Numeric formats apply only if it is `integer` or `number`.
     """
     if isinstance(value, bool):
         return None
@@ -32,7 +32,7 @@ def problem(name: str, value: object, kind: str) -> str | None:
         if low is not None and high is not None and not low <= value <= high:
             return f"does not fit into {name}"
         return None
-    # The server takes a format's name without its dashes.
+    # The API server ignores dashes in the name of a format.
     accepts = _STRINGS.get(name.replace("-", "")) if isinstance(value, str) else None
     return None if accepts is None or accepts(str(value)) else f"not of the format {name}"
 
@@ -58,7 +58,7 @@ def _date(text: str) -> bool:
         return False
     year, month, day = map(int, match.groups())
     try:
-        date(year or 2000, month, day)  # year 0 is a leap year and unknown to Python
+        date(year or 2000, month, day)  # Python has no year 0, so use another leap year.
     except ValueError:
         return False
     return True
@@ -71,7 +71,7 @@ def _date_time(text: str) -> bool:
 
 
 def _duration(text: str) -> bool:
-    """A Go duration; or any text with a number and a unit in it, which may be a day or a week."""
+    """Accept a Go duration, or any string that contains a number with a unit, including days and weeks."""
     if duration_problem(text) is None:
         return True
     units = [unit.lower() for unit in _UNIT.findall(text)]
@@ -86,7 +86,7 @@ def _byte(text: str) -> bool:
 
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    # The server's parser still takes leading zeros, and no zone.
+    # Unlike Python, the API server accepts leading zeros and rejects an IPv6 zone.
     plain = re.sub(r"(?<![0-9A-Fa-f])0+(?=[0-9]+(\.|$))", "", text) if "." in text else text
     try:
         return None if "%" in text else ipaddress.ip_address(plain)
@@ -116,12 +116,12 @@ def _uuid(version: str = "") -> Callable[[str], bool]:
 
 
 def _uri(text: str) -> bool:
-    """Absolute, or an absolute path (Go's url.ParseRequestURI)."""
+    """Accept an absolute URI or an absolute path, like Go's `url.ParseRequestURI`."""
     if re.search(r"[\x00-\x20\x7f]", text) or re.search(r"%(?![0-9A-Fa-f]{2})", text):
         return False
     try:
         parts = urlsplit(text)
-        parts.port  # noqa: B018 - raises for one that is no number
+        parts.port  # noqa: B018 - raises if the port is not a number
     except ValueError:
         return False
     return text.startswith("/") or bool(parts.scheme)

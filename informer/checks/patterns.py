@@ -1,7 +1,8 @@
-"""Search a pattern in time that does not explode, as the API server's Go does.
+"""Matches a CRD's regular expressions without exponential backtracking, as Go's `regexp` does in the API server.
 
-Python's `re` tries one way to match after the other. Of `^([-a-z0-9]+[.]?)+$`, as Cilium's CRDs have it, there are 2ⁿ for a name
-of n letters, and all of them are tried before it says no. Here all ways are followed at once, as the set of places reached.
+Python's `re` backtracks. For a pattern such as `^([-a-z0-9]+[.]?)+$` from Cilium's CRDs, it tries 2ⁿ ways to match a
+name of n letters before it fails. This module follows all alternatives at once by tracking the set of positions that
+have been reached in the string.
 """
 
 from __future__ import annotations
@@ -12,27 +13,27 @@ from functools import lru_cache
 from importlib import import_module
 from typing import Any, TypeAlias
 
-# From the places reached so far in a text to those that are reached next.
+# A compiled part of a pattern. It maps the positions reached so far in a string to the positions after that part.
 Step: TypeAlias = Callable[[str, set[int]], set[int]]
 
-# Up to this length `re` cannot take long, and it is faster.
+# For strings up to this length, backtracking cannot take long and `re` is faster.
 _SHORT = 12
 _REPEATED_GROUP = re.compile(r"\)[*+{]")
 
 
 def found(pattern: re.Pattern[str], text: str) -> bool:
-    """True when the pattern matches somewhere in the text."""
+    """Return whether the pattern matches anywhere in the string."""
     step = compiled(pattern) if len(text) > _SHORT else None
     return pattern.search(text) is not None if step is None else bool(step(text, set(range(len(text) + 1))))
 
 
 @lru_cache(maxsize=512)
 def compiled(pattern: re.Pattern[str]) -> Step | None:
-    """The pattern as one step; None where `re` does it: no group is repeated, or there is something rare such as a flag."""
+    """Compile a pattern to a `Step`. Return None to use `re` if no group repeats or a feature is unsupported."""
     if pattern.flags & ~(re.ASCII | re.UNICODE) or not _REPEATED_GROUP.search(pattern.pattern):
         return None
     try:
-        # Python's own parser has no public name.
+        # Python's regular expression parser has no public interface.
         return _sequence(import_module("re._parser").parse(pattern.pattern, pattern.flags))
     except (ImportError, LookupError):
         return None
@@ -51,7 +52,7 @@ def _sequence(parts: Iterable[tuple[Any, Any]]) -> Step:
 
 def _step(kind: str, details: Any) -> Step:
     match kind:
-        case "SUBPATTERN" if not (details[1] or details[2]):  # flags of its own
+        case "SUBPATTERN" if not (details[1] or details[2]):  # A group with inline flags is unsupported.
             return _sequence(details[3])
         case "BRANCH":
             branches = [_sequence(branch) for branch in details[1]]

@@ -1,4 +1,4 @@
-"""`checks.of_type`: a field has the JSON type that a typed decoder needs there."""
+"""`checks.of_type`, which checks that a field has the JSON type that a typed decoder requires."""
 
 from __future__ import annotations
 
@@ -36,17 +36,19 @@ _LISTED = 10
 
 
 def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable[str] = ()) -> FieldCheck:
-    """The field is of a type, as Go's decoder takes it: `"5"` is no integer, and neither is `5.5`.
+    """Return a check that a field has a type, by the rules of Go's JSON decoder: `"5"` and `5.5` are not integers.
 
     Args:
-        path: see `FieldCheck`.
-        name: `string`, `integer` (64 bits), `number`, `boolean`, `array` or `object`; one of Go's narrower integers, such as
-            `int32` or `uint16`; `base64`, as for `[]byte`; or `enum`, which is nothing but the words of `allow`.
-        nullable: whether null is as good as absent.
-        allow: strings that are accepted as well.
+        path: The field path, such as `spec.replicas`. `[*]` selects every item of a list or value of a map.
+        name: The type. It is `string`, `integer` (64 bits), `number`, `boolean`, `array` or `object`; a Go integer
+            type such as `int32` or `uint16`; `base64` for a Go `[]byte`; or `enum`, which accepts only the strings
+            in `allow`.
+        nullable: Whether null is accepted, like an absent field.
+        allow: Strings that are accepted in addition to the type.
 
     Raises:
-        ValueError: there is no such type, or an `enum` has no words.
+        ValueError: The path is malformed, the type is unknown, or the type is `enum` and `allow` is empty.
+        TypeError: `allow` is not a collection of strings.
     """
     words = as_words(allow)
     rule: ValueValidator
@@ -89,7 +91,7 @@ def _integer_rule(name: str, raw: bytes) -> str | None:
 
 
 def _base64_rule(raw: bytes) -> str | None:
-    """As Go's `base64.StdEncoding`, which needs the padding and skips line breaks."""
+    """Validate like Go's `base64.StdEncoding`, which requires padding and ignores line breaks."""
     text, wrong_type = formats.string_of(raw)
     text = text.replace("\n", "").replace("\r", "")
     return wrong_type or (None if len(text) % 4 == 0 and _BASE64.fullmatch(text) else "not base64")

@@ -1,3 +1,3 @@
-"""The command line, `python -m informer`: look at a cluster (`scan`, `watch`), `drain` nodes, or see the `demo`."""
+"""The `kube-informer` command, with the subcommands `scan`, `watch`, `drain` and `demo`."""
 
 from __future__ import annotations

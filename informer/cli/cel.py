@@ -1,8 +1,9 @@
-"""A check as a CEL expression: what the API server itself can refuse when an object is written.
+"""Translates a check into a CEL expression, with which the API server can reject an invalid object on write.
 
-The regular expressions decide nearly everything, and CEL's own parsers, which are Go's, the rest (a duration of 300 years, the
-30th of February). The parsers alone would not do: what they cannot read is an error, and a rule that ends in an error also
-refuses edits of an object that was bad before, which a rule that is false does not (seen on Kubernetes 1.36).
+An expression first matches a regular expression, and then calls CEL's parser, which is Go's, for the remaining cases
+such as a duration of 300 years or February 30. The parser alone would not do, because it raises an error for invalid
+input. Validation ratcheting lets an already invalid object be updated if a rule is false, but not if the rule raises
+an error (observed on Kubernetes 1.36).
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ _DURATION = r"r'^[-+]?(0|(([0-9]+([.][0-9]*)?|[.][0-9]+)([nu\x{b5}\x{3bc}m]?s|m|
 _TIMESTAMP = r"r'^[0-9]{4}(-[0-9]{2}){2}T[0-9]{2}(:[0-9]{2}){2}([.][0-9]{1,9})?(Z|[-+][0-9]{2}:[0-9]{2})$'"
 _LETTER = r"[A-Za-z0-9+/][\r\n]*"
 _BASE64 = rf"r'^[\r\n]*(({_LETTER}){{4}})*(({_LETTER}){{2}}(=[\r\n]*){{2}}|({_LETTER}){{3}}=[\r\n]*)?$'"
-# The type in a schema that is all a check asks for, and CEL's names of it.
+# The checks that only test a JSON type, and the CEL types that each accepts.
 _TYPES = {"string": ["string"], "number": ["int", "double"], "boolean": ["bool"], "array": ["list"], "object": ["map"]}
-_NO_STRINGS = {"byte", "date", "date-time", "duration"}  # formats whose values a CRD's rules get as other types
+# A CRD's validation rules receive fields with these formats as parsed values instead of strings.
+_NO_STRINGS = {"byte", "date", "date-time", "duration"}
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _ESCAPES = {".": "__dot__", "-": "__dash__", "/": "__slash__"}
 _KEYWORD = re.compile(
@@ -30,7 +32,7 @@ _KEYWORD = re.compile(
 
 
 class NoRuleError(ValueError):
-    """No expression can be written for a check; the message says why."""
+    """A check cannot be expressed in CEL. The message says why."""
 
 
 def expression(
@@ -42,18 +44,20 @@ def expression(
     typed: bool = False,
     allow: Sequence[str] = (),
 ) -> str:
-    """The condition that holds when everything at a path is good, absent or null.
+    """Return a CEL condition that is true if every value at a field path passes a check.
+
+    Absent and null values pass, except for the kind `required`.
 
     Args:
-        base: CEL for the value that the steps start from.
-        schema: of that value; None when it is not declared.
-        steps: the way to the field; None is every item of a list, or every value of a map.
-        kind: of the check, one of `checks.KINDS`.
-        typed: only declared fields can be named, as inside a CRD; a policy sees all.
-        allow: strings that are good as well.
+        base: The CEL expression for the value at which the path starts.
+        schema: The schema of that value, or None if it is undeclared.
+        steps: The field path. None stands for every item of a list or value of a map.
+        kind: The name of the check, a key of `KINDS`.
+        typed: True for a rule in a CRD, which can only refer to declared fields. False for an admission policy.
+        allow: Strings that are accepted as well.
 
     Raises:
-        NoRuleError: CEL cannot get there, or the schema says that the field is something else.
+        NoRuleError: CEL cannot refer to the field, or the schema declares a type that contradicts the check.
     """
     if not steps:
         if typed and (schema or {}).get("format") in _NO_STRINGS:
@@ -82,17 +86,17 @@ def expression(
 
 
 def needed_version(rules: Iterable[str]) -> str:
-    """The oldest Kubernetes that takes all of these rules in a CRD."""
+    """Return the oldest Kubernetes version that accepts all of these rules in a CRD."""
     return "1.29" if any("isQuantity(" in rule for rule in rules) else "1.25"
 
 
 def descend(
     schema: Mapping[str, Any], steps: Sequence[str | None]
 ) -> tuple[Sequence[str], Mapping[str, Any], Sequence[str | None]]:
-    """Follow a path down the schema as far as a rule can stand there.
+    """Follow a field path down to the deepest node of the schema to which a rule can be attached.
 
     Returns:
-        the way through the schema document, the schema at its end, and the steps that are left for the rule itself.
+        The keys that lead to that node in the schema document, the node, and the rest of the field path.
     """
     way: list[str] = []
     rest = list(steps)
@@ -117,7 +121,7 @@ def _below(schema: Mapping[str, Any], step: str | None) -> Mapping[str, Any]:
 
 
 def _each(schema: Mapping[str, Any] | None, *, typed: bool) -> tuple[Mapping[str, Any] | None, Sequence[str]]:
-    """The schema of what `[*]` stands for, and whether that is in a list or a map; both where the schema does not say."""
+    """Return the schema of the values that `[*]` selects, and their container: `list`, `map`, or both if undeclared."""
     if schema is not None and isinstance(schema.get("items"), Mapping):
         return schema["items"], ["list"]
     if schema is not None and isinstance(schema.get("additionalProperties"), Mapping):
@@ -146,11 +150,13 @@ def _member(
 
 
 def untyped_member(base: str, name: str) -> tuple[str, str]:
-    """How a policy asks for a field, and how it names it. It sees objects as plain maps, and so knows no escaped names
-    (kubernetes#118230): `has(object.spec.a__dash__b)` would never be true.
+    """Return the CEL expressions that test for a field and that read it in a ValidatingAdmissionPolicy.
+
+    A policy sees objects as plain maps, so escaped names do not work: `has(object.spec.a__dash__b)` is never true
+    (kubernetes#118230).
 
     Raises:
-        NoRuleError: it cannot be written.
+        NoRuleError: The name cannot be written in CEL.
     """
     if _IDENTIFIER.fullmatch(name) and not _KEYWORD.fullmatch(name):
         return f"has({base}.{name})", f"{base}.{name}"
@@ -163,10 +169,10 @@ def _by_key(base: str, name: str) -> tuple[str, str]:
 
 
 def escape(name: str) -> str:
-    """The name of a field as CEL writes it (Kubernetes documentation, "Validation rules", on escaping).
+    """Escape a field name for a CRD's rule, as described under "Validation rules" in the Kubernetes documentation.
 
     Raises:
-        NoRuleError: it cannot be written.
+        NoRuleError: The name cannot be written in CEL.
     """
     if _KEYWORD.fullmatch(name):
         return f"__{name}__"
@@ -184,13 +190,13 @@ def _string(text: str) -> str:
 
 
 def _unless_null(value: str, schema: Mapping[str, Any] | None, condition: str) -> str:
-    """The condition, where null is good. A null that the schema does not allow is dropped before any rule is asked."""
+    """Extend a condition to accept null. A non-nullable field needs no test, because its null is pruned first."""
     nullable = schema is None or schema.get("nullable")
     return f"(dyn({value}) == null || {condition})" if nullable else condition
 
 
 def _leaf(value: str, schema: Mapping[str, Any] | None, kind: str, allow: Sequence[str]) -> str:
-    """The condition for the field itself: as text, as a number, or as either where the schema leaves that open."""
+    """Return the condition for the value itself. It branches on the runtime type unless the schema declares one type."""
     text, number, other = _conditions(value, kind)
     if allow and text != "true":
         words = f"{value} in [{', '.join(map(_string, allow))}]"
@@ -211,7 +217,7 @@ def _leaf(value: str, schema: Mapping[str, Any] | None, kind: str, allow: Sequen
 
 
 def _conditions(value: str, kind: str) -> tuple[str, str, str]:
-    """The conditions of a kind of check for a string, for an integer, and for anything that is no string."""
+    """Return three conditions for a kind of check: for a string, for an integer, and for any value but a string."""
     match kind:
         case "duration":
             return f"{value}.matches({_DURATION}) && duration({value}) == duration({value})", "false", "false"
@@ -227,7 +233,7 @@ def _conditions(value: str, kind: str) -> tuple[str, str, str]:
             other = " || ".join(f"type({value}) == {name}" for name in _TYPES[kind])
             return str(kind == "string").lower(), str(kind == "number").lower(), other
         case _ if limits := RANGES.get("int32" if kind == "int-or-string" else kind):
-            top = min(limits.stop, 1 << 63) - 1  # CEL's int has 64 bits, and so has the server's
+            top = min(limits.stop, 1 << 63) - 1  # Integers in CEL and in the API server are signed 64-bit.
             number = "true" if kind == "integer" else f"{value} >= {limits.start} && {value} <= {top}"
             return str(kind == "int-or-string").lower(), number, f"type({value}) == int && {number}"
     raise NoRuleError(f"no rule is known for {kind}")

@@ -1,4 +1,4 @@
-"""The checks of a command: `--check KIND:FIELD`, and the schema of a CRD."""
+"""Builds the checks for the options `--check`, `--crd-schema` and `--crd-file`."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from informer.core.resource import Resource
 
 
 def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
-    """Read `duration:spec.nodeDrainTimeout`, and the values of each `--allow` that follows it.
+    """Parse a `--check` value such as `duration:spec.nodeDrainTimeout`, with the `--allow` values that follow it.
 
     Raises:
-        argparse.ArgumentTypeError: it is something else; the message shows the form.
+        argparse.ArgumentTypeError: The value is malformed. The message shows the correct form.
     """
     kind, colon, path = text.partition(":")
     if not colon or kind not in KINDS:
@@ -38,10 +38,10 @@ def parse_check(text: str, allow: Iterable[str] = ()) -> CheckOption:
 
 
 async def fetch_crd(api: CallsApi, resource: Resource, server: str) -> Mapping[str, Any]:
-    """The CRD of a resource, from the server.
+    """Get the CRD of a resource from the API server.
 
     Raises:
-        CommandError: there is none, or it may not be read.
+        CommandError: The resource has no CRD, or the request failed.
     """
     name = f"{resource.plural}.{resource.group}"
     if not resource.group:
@@ -57,10 +57,10 @@ async def fetch_crd(api: CallsApi, resource: Resource, server: str) -> Mapping[s
 
 
 def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
-    """The CRD that `kubectl apply -f` would install for the resource: the file may hold other objects, and Lists of them.
+    """Return the resource's CRD from a file, which may also contain other objects and Lists.
 
     Raises:
-        CommandError: the file cannot be read, or does not hold that CRD.
+        CommandError: The file cannot be read, or does not contain that CRD.
     """
     try:
         found = [as_stored(crd) for crd in _crds(kube_yaml.load_all(Path(file).read_bytes()))]
@@ -69,7 +69,7 @@ def read_crd(file: str, resource: Resource) -> Mapping[str, Any]:
     if not found:
         raise CommandError(f"{one_line(file)} holds 0 CustomResourceDefinitions; give a file with one")
     names = []
-    for crd in reversed(found):  # the last one replaces the others
+    for crd in reversed(found):  # As with `kubectl apply`, the last definition wins.
         match crd:
             case {"spec": {"group": resource.group, "names": {"plural": resource.plural}}}:
                 return dict(crd)
@@ -86,23 +86,23 @@ def _crds(documents: list[Any]) -> Iterator[Any]:
         match one:
             case {"kind": "CustomResourceDefinition"}:
                 yield one
-            case {"kind": "CustomResourceDefinitionList", "items": list(items)}:  # its items need no kind
+            case {"kind": "CustomResourceDefinitionList", "items": list(items)}:  # Its items may omit `kind`.
                 yield from items
             case {"items": list(items)}:
                 yield from _crds(items)
 
 
 def by_schema(crd: Mapping[str, Any], resource: Resource) -> SchemaCheck:
-    """The check by a CRD's schema.
+    """Return a check that validates objects against a CRD's schema.
 
     Raises:
-        CommandError: it has no schema, or the extra is not installed.
+        CommandError: The CRD has no schema for the resource's version, or the `schema` extra is not installed.
     """
     try:
         check = checks.schema(crd)
     except (ImportError, ValueError) as error:
         raise CommandError(one_line(error)) from None
-    if resource.version not in check.versions:  # else every single object would be called bad
+    if resource.version not in check.versions:  # Otherwise every object would be reported as invalid.
         known = one_line(", ".join(check.versions))
         raise CommandError(
             f"the CRD has no schema of version {resource.version}, only of {known}; name the resource with a version that both"

@@ -1,4 +1,4 @@
-"""`demo`: what one unreadable object, an outage and a refused eviction do, on an API server inside this process."""
+"""The `demo` command. It shows an invalid object, an outage and a blocked eviction on an in-process fake API server."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from informer.testing import FakeApiServer
 
 NODEPOOLS = Resource("example.com", "v1", "nodepools", kind="NodePool")
-_SECONDS = 10.0  # for anything that is expected to happen
+_SECONDS = 10.0  # The timeout of each step.
 _NEXT = """\
 In your program, with an attrs class whose spec has `node_drain_timeout: timedelta` (see docs/tutorial.md):
   pools = factory.informer(NODEPOOLS, model=NodePool)
@@ -36,7 +36,7 @@ If any controller in your cluster has stopped on such an object, this names it (
 
 @frozen
 class Spec:
-    """What the demo's program needs of a NodePool."""
+    """The part of a NodePool's spec that the demo uses."""
 
     node_drain_timeout: timedelta
 
@@ -50,7 +50,7 @@ class NodePool:
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Play all scenes; returns the exit code: 0 only when everything happened as it is told."""
+    """Run all scenes. Return 0 if every step had the outcome that the demo describes, and otherwise 1."""
     from informer.testing import FakeApiServer  # noqa: PLC0415 - only the demo needs a server
     from informer.testing.eviction import BUDGETS, PODS  # noqa: PLC0415
 
@@ -76,7 +76,7 @@ def _pool(name: str, timeout: str) -> dict[str, Any]:
 
 
 async def _typed_client(api: ApiClient, screen: Screen) -> None:
-    from kubernetes_asyncio.client import CustomObjectsApi  # noqa: PLC0415 - 0.3 s and 72 MB
+    from kubernetes_asyncio.client import CustomObjectsApi  # noqa: PLC0415 - the import takes 0.3 s and 72 MB
 
     await screen.scene("A typed client decodes the whole list, or nothing")
     listed = await CustomObjectsApi(api).list_cluster_custom_object(NODEPOOLS.group, NODEPOOLS.version, "nodepools")
@@ -139,11 +139,11 @@ async def _eviction(server: FakeApiServer, api: ApiClient, screen: Screen) -> No
 
 @define(eq=False)
 class Screen(logging.Handler):
-    """Prints scenes, what really happened in them, and what the library logs meanwhile.
+    """Prints the demo's scenes and their outcomes. As a log handler, it also prints the library's warnings.
 
     Attributes:
-        pace: seconds to read the title of a scene.
-        failed: whether something did not happen.
+        pace: How many seconds to pause after the title of a scene.
+        failed: Whether a step did not have its expected outcome.
     """
 
     pace: float
@@ -159,25 +159,25 @@ class Screen(logging.Handler):
         print(self._style(role, text) if role else text, flush=True)
 
     async def scene(self, title: str) -> None:
-        """Say what happens next, and leave time to read it."""
+        """Print the title of the next scene, and pause so that it can be read."""
         self.write("")
         self.write(f"{title}:", "head")
         await asyncio.sleep(self.pace)
 
     async def happens(self, condition: Callable[[], bool]) -> bool:
-        """Wait until it happens; returns whether it did."""
+        """Poll until the condition is true or the timeout expires, and return whether it is true."""
         end = time.monotonic() + _SECONDS
         while not condition() and time.monotonic() < end:  # noqa: ASYNC110 - the conditions lie in many places
             await asyncio.sleep(0.001)
         return condition()
 
     def fact(self, text: str, happened: bool) -> None:
-        """Print what has happened, or that it has not."""
+        """Print the expected outcome of a step, marked as ok or as failed."""
         self.failed |= not happened
         self.write(f"  ok: {text}" if happened else f"  FAILED: {text}", "good" if happened else "bad")
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Print a line of the log, its command in one piece, so that it can be copied."""
+        """Print a log record. The text is wrapped, but its fix command stays on one line so that it can be copied."""
         text, fix, command = record.getMessage().partition("To fix it")
         for line in textwrap.wrap(f"{record.levelname} {text}", self._width - 4):
             self.write(f"    {line}", "dim")

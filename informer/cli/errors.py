@@ -1,4 +1,4 @@
-"""Errors of the command line: one line each, which ends with the next step."""
+"""Formats the command line's error messages. Each is one line that ends with what to try next."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ _LONGEST = 1000
 
 
 class CommandError(Exception):
-    """The command cannot do what it was asked for. Its text is one line for the terminal; the exit code is 2."""
+    """A command cannot proceed. The message is printed as one line, and the exit code is 2."""
 
 
 def one_line(text: object) -> str:
-    """A text from elsewhere, short and without anything that a terminal would act on."""
+    """Return untrusted text as one truncated line without terminal control characters."""
     return excerpt(" ".join(str(text).split()), _LONGEST)
 
 
 def explain(error: ApiError, server: str) -> str:
-    """The server's answer, and what to do about it. `server` is `ScanScope.cluster`."""
+    """Return an API error with advice on what to do. `server` is the result of `cluster_name`."""
     answer = one_line(error) + (f", says {server}" if error.status else "")
     match error.status:
         case 401:

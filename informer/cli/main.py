@@ -1,4 +1,4 @@
-"""Runs a command, and turns whatever happens into lines and an exit code."""
+"""The entry point of the command line. It runs a command and converts exceptions to a message and an exit code."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OK, BAD, CANNOT_LOOK, PIPE_CLOSED, INTERRUPTED = 0, 1, 2, 141, 130
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line; returns the exit code. Wrong usage exits with 2, as argparse does."""
+    """Run the command line and return the exit code. Invalid arguments raise `SystemExit(2)`, as in argparse."""
     verbose = False
     try:
         options = parse(None if arguments is None else list(arguments))
@@ -29,17 +29,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
-        # The program that read our output, such as `head`, has ended. Python would complain once more when it flushes at exit.
+        # The reader of the pipe, such as `head`, has exited. Redirect stdout so that Python's final flush does not fail
+        # again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return PIPE_CLOSED
-    except Exception as error:  # noqa: BLE001 - a bug of ours; users get a line, too
+    except Exception as error:  # noqa: BLE001 - even a bug is reported in one line
         if verbose:
             traceback.print_exc()
         return _fail(f"this is a bug, {type(error).__name__}: {one_line(error)}; -v shows where: please report it")
 
 
 async def execute(options: argparse.Namespace) -> int:
-    """Run the command on the running loop; returns the exit code. What users and servers can do ends as a line on stderr."""
+    """Run a command on the current event loop and return the exit code. Expected errors are printed to stderr."""
     try:
         return await _run(options)
     except (CommandError, ConfigError) as error:
@@ -68,7 +69,7 @@ def _fail(message: str) -> int:
 
 @contextmanager
 def _log(options: argparse.Namespace) -> Iterator[None]:
-    """Write the library's log to stderr with `-v`, and nowhere without: the commands print what matters of it themselves."""
+    """Send the library's log to stderr with `-v`. Otherwise discard it, because the commands print their own output."""
     root = logging.getLogger()
     handler: logging.Handler = logging.NullHandler()
     if options.verbose:

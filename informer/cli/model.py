@@ -1,4 +1,4 @@
-"""`--model package.module:Class`: imports a program's model, and shows what the library says about it."""
+"""Implements `--model package.module:Class`, which validates objects against the user's model class."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ from informer.models.reader import Reader
 
 
 def find_model(text: str) -> Any:
-    """Import a class, also from the working directory.
+    """Import the class named by `module:Class`. The module may also be in the working directory.
 
     Raises:
-        CommandError: there is no such class.
+        CommandError: The name is malformed or cannot be imported.
     """
     module, _, name = text.partition(":")
     if not (name and all(part.isidentifier() for part in module.split("."))):
         raise CommandError(f"--model is written package.module:Class, not {one_line(text)!r}")
-    if (here := str(Path.cwd())) not in sys.path:  # last, so that no file here replaces an installed package
+    if (here := str(Path.cwd())) not in sys.path:  # Append it, so that local files cannot shadow installed packages.
         sys.path.append(here)
     try:
         found = reduce(getattr, name.split("."), import_module(module))
-    except (Exception, SystemExit) as error:  # noqa: BLE001 - the program's own code
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - the import runs the user's code
         raise CommandError(f"cannot import {one_line(text)}: {type(error).__name__}: {one_line(error)}") from None
     if found is None:
         raise CommandError(f"{one_line(text)} is None, and no class")
@@ -38,10 +38,12 @@ def find_model(text: str) -> Any:
 
 @contextmanager
 def reading(model: Any, resource: Resource) -> Iterator[Reader[Any] | None]:
-    """Yield the reader of a model, if there is one, and print its warnings as notes: a misspelt key withholds nothing.
+    """Yield a reader for the model, or None without a model, and print the reader's warnings as notes.
+
+    The warnings matter because a misspelled attribute makes no object invalid and would otherwise go unnoticed.
 
     Raises:
-        CommandError: the model cannot work.
+        CommandError: The class cannot be used as a model.
     """
     log, handler = logging.getLogger("informer.models"), logging.StreamHandler(sys.stderr)
     handler.setFormatter(logging.Formatter("note: %(message)s"))

@@ -1,4 +1,4 @@
-"""The commands and their options."""
+"""Defines and validates the command-line arguments."""
 
 from __future__ import annotations
 
@@ -35,16 +35,16 @@ _SCAN = """examples:
 
 
 class _Parser(argparse.ArgumentParser):
-    """Says what is wrong in one line; the usage is for `--help`."""
+    """An argument parser that reports an error in one line, without the usage text."""
 
     def error(self, message: str) -> NoReturn:
-        """End with exit code 2."""
+        """Print the error and exit with code 2."""
         print(f"error: {' '.join(message.split())}; see {self.prog} --help", file=sys.stderr)
         sys.exit(2)
 
 
 class _Allow(argparse.Action):
-    """Adds words to the `--check` before it."""
+    """The action of `--allow`, which attaches its value to the preceding `--check`."""
 
     def __call__(self, parser: argparse.ArgumentParser, options: argparse.Namespace, words: object, *_: object) -> None:
         if not options.check:
@@ -53,7 +53,7 @@ class _Allow(argparse.Action):
 
 
 def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
-    """The whole command line."""
+    """Build the parser for all commands."""
     raw = argparse.RawDescriptionHelpFormatter
     whole = _Parser(
         prog=prog,
@@ -136,7 +136,7 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
     command.add_argument(
         "--check",
         action="append",
-        type=lambda text: [text],  # each --allow is appended, and `parse` makes the check of it
+        type=lambda text: [text],  # `_Allow` appends to this list, and `parse` turns it into a check.
         default=[],
         metavar="KIND:FIELD",
         help=f"validate a field. KIND is one of {', '.join(KINDS)}. FIELD is a path such as "
@@ -192,7 +192,7 @@ def _timeout(text: str) -> float:
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
-    """Read the arguments; what contradicts itself ends with exit code 2."""
+    """Parse the arguments, and exit with code 2 if they are invalid or contradict each other."""
     called = Path(sys.argv[0]).name
     whole = parser(called if arguments is None and not called.endswith((".py", "-c")) else _MODULE)
     options, rest = whole.parse_known_args(drain_options.for_argparse(sys.argv[1:] if arguments is None else arguments))
@@ -234,7 +234,7 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
 
 
 def _require_one_question(whole: argparse.ArgumentParser, options: argparse.Namespace) -> None:
-    """A scan is for a resource and its checks, or for an error."""
+    """Require a RESOURCE or `--error`, and reject `--error` in combination with any other check."""
     if options.error is None and options.resource is None:
         whole.error("scan needs a RESOURCE, or --error with the error of a controller")
     for name in ("check", "crd_schema", "crd_file", "model", "print_rules"):

@@ -1,4 +1,4 @@
-"""Output for people and programs: tables, JSON and YAML, colours on a terminal only."""
+"""Formats scan reports as tables, JSON and YAML."""
 
 from __future__ import annotations
 
@@ -23,35 +23,35 @@ _CODES = {"bad": "31", "good": "32", "changed": "33", "dim": "2", "head": "1"}
 
 @frozen
 class Style:
-    """Colours, or none: a pipe, a file, `NO_COLOR` (no-color.org) and a dumb terminal get plain text."""
+    """Colours text for a terminal. A pipe, a file, a dumb terminal or `NO_COLOR` (no-color.org) gives plain text."""
 
     colours: bool
 
     @classmethod
     def of(cls, stream: TextIO) -> Style:
-        """The style that suits a stream."""
+        """Return the style for an output stream."""
         plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
         return cls(stream.isatty() and not plain)
 
     def __call__(self, role: str, text: str) -> str:
-        """The text in the colour of its role."""
+        """Return the text in the colour of a role, such as `bad` or `head`."""
         return f"\x1b[{_CODES[role]}m{text}\x1b[0m" if self.colours and text else text
 
 
 def count(number: int, one: str, many: str = "") -> str:
-    """`1 object`, `2,000 objects`."""
+    """Format a number with the singular or plural of a noun, such as `1 object` or `2,000 objects`."""
     return f"{number:,} {one if number == 1 else many or one + 's'}"
 
 
 def table(report: ScanReport, resource: Resource, where: str, style: Style, *, by: str = "") -> Iterable[str]:
-    """The lines for a person: a row per problem, the commands, and a sentence that sums up.
+    """Yield the lines of a scan's default output: a row per problem, the fix commands and a summary.
 
     Args:
-        report: what was found.
-        resource: of what.
-        where: in which scope.
-        style: colours or none.
-        by: what the objects were checked by, in words.
+        report: The result of the scan.
+        resource: The resource that was scanned.
+        where: The namespace or "the whole cluster", as a phrase.
+        style: The colours to use.
+        by: The checks that were applied, as a phrase.
     """
     if report.bad:
         yield from problem_rows(report.bad, resource, style)
@@ -67,7 +67,7 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
 
 
 def problem_rows(entries: Iterable[QuarantinedObject], resource: Resource, style: Style) -> Iterable[str]:
-    """A table with a row per problem."""
+    """Return the lines of a table with one row per problem."""
     rows = [row for entry in entries for row in _rows(entry, namespaced=resource.namespaced)]
     return _columns(("NAMESPACE",) * resource.namespaced + ("NAME", "FIELD", "VALUE", "REASON"), rows, style)
 
@@ -93,15 +93,19 @@ def _advice(entries: Iterable[QuarantinedObject], style: Style) -> Iterable[str]
 
 
 def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
-    """The line above the commands. It has no example, since 10m is also a valid size, of a hundredth of a byte."""
+    """Return the heading of the patch commands.
+
+    It shows no example value, because a duration such as `10m` would also be accepted as a size of 0.01 bytes.
+    """
     names = list(dict.fromkeys(name for entry in bad for name in fix_commands.variables(entry)))
     values = " ".join(f"{name}=...;" for name in names[:3])
-    again = f", with `unset {' '.join(names)}` before the next one" if several else ""  # or it gets the same value
+    # Otherwise the next command would silently reuse the value.
+    again = f", with `unset {' '.join(names)}` before the next one" if several else ""
     return f"To fix them, put the right value in front, as in {values} and run{again}:"
 
 
 def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style) -> Iterable[str]:
-    """The lines for a person about objects that the server itself cannot read."""
+    """Yield the lines of the report on objects that the API server itself cannot read."""
     first = 0 if resource.namespaced else 1
     rows = [(excerpt(one.namespace, 260), excerpt(one.name, 260), excerpt(one.reason, 1000))[first:] for one in found]
     yield from _columns(("NAMESPACE", "NAME", "REASON")[first:], rows, style)
@@ -115,7 +119,7 @@ def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Sty
 
 
 def summary(report: ScanReport, resource: Resource, where: str, by: str = "") -> str:
-    """The result in one sentence."""
+    """Return the result of a scan in one sentence."""
     found = f"{len(report.bad):,} of {count(report.checked, 'object')} of {resource} in {where} cannot be read as asked"
     if not report.bad:
         found = (
@@ -129,7 +133,7 @@ def summary(report: ScanReport, resource: Resource, where: str, by: str = "") ->
 def as_dict(
     report: ScanReport, resource: Resource, namespace: str | None, *, context: str | None, server: str
 ) -> dict[str, Any]:
-    """The whole report for a program."""
+    """Return the report for `-o json` and `-o yaml`."""
     return {
         "context": context,
         "server": server,
@@ -143,17 +147,17 @@ def as_dict(
 
 
 def as_json(value: Any) -> str:
-    """Indented JSON in ASCII."""
+    """Format a value as indented, ASCII-only JSON."""
     return json.dumps(value, indent=2)
 
 
 def as_yaml(*documents: Any) -> str:
-    """YAML in ASCII, one document after the other."""
+    """Format values as consecutive, ASCII-only YAML documents."""
     return kube_yaml.dump(*documents).rstrip("\n")
 
 
 def as_entry(entry: QuarantinedObject) -> dict[str, Any]:
-    """One object of a report for a program."""
+    """Return one item of the list `bad` in the JSON report."""
     return {
         "namespace": entry.namespace,
         "name": entry.name,
@@ -177,7 +181,7 @@ def as_entry(entry: QuarantinedObject) -> dict[str, Any]:
 
 
 def unreadable_entry(one: Unreadable) -> dict[str, Any]:
-    """An entry of `bad` for an object of which only the name is known."""
+    """Return the item of the JSON report's `bad` for an object that the API server cannot read, which has only a name."""
     return {
         "namespace": one.namespace,
         "name": one.name,

@@ -1,4 +1,4 @@
-"""From what people type (`np`, `NodePool`, `nodepools.hypershift.openshift.io`) to a resource, by asking the server."""
+"""Resolves a name such as `np`, `NodePool` or `nodepools.hypershift.openshift.io` to a resource, using discovery."""
 
 from __future__ import annotations
 
@@ -16,21 +16,22 @@ _NAME = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?")
 
 
 async def resolve(api: CallsApi, text: str, *, verb: str = "list", server: str = "the server") -> Resource:
-    """The resource that this server has under a name, by the rules of kubectl.
+    """Resolve a resource name by kubectl's rules.
 
-    The name is a plural, a singular, a kind in any case, or a short name; full names count before short ones. It may be
-    followed by a group, or by a version and a group. Without a version it is the group's preferred one. Without a group, the
-    core group counts before all others (metrics.k8s.io has `pods`, too); between others we do not guess, as kubectl does.
+    The name is a plural, a singular, a kind in any case or, with the lowest precedence, a short name. It may be
+    followed by a group, or by a version and a group. The default version is the group's preferred one. Without a
+    group, the core group wins (metrics.k8s.io also has `pods`). Unlike in kubectl, a name that is ambiguous between
+    other groups is an error.
 
     Args:
-        api: the client.
-        text: what was typed.
-        verb: what must be possible, `list` or `watch`.
-        server: how messages name it.
+        api: The API client.
+        text: The name that the user typed.
+        verb: The verb that the resource must support, `list` or `watch`.
+        server: The name of the server in messages.
 
     Raises:
-        CommandError: there is nothing of that name, or more than one thing, or it cannot be listed.
-        ApiError: the server refused to tell.
+        CommandError: The name is unknown or ambiguous, or the resource does not support the verb.
+        ApiError: A discovery request failed.
     """
     if not _NAME.fullmatch(text):
         raise CommandError(

@@ -1,7 +1,8 @@
-"""`scan --print-rules`: what would refuse at write time what the checks find at read time, ready to be applied.
+"""`scan --print-rules`, which prints validation rules that make the API server enforce the checks on write.
 
-Two forms, since you may not own the CRD: rules inside its schema, and a ValidatingAdmissionPolicy beside it. Both let an
-object pass that is bad already when its bad field is not changed: otherwise it could not be labelled, nor its finalizer removed.
+The rules come in two forms: for the CRD's schema, and as a ValidatingAdmissionPolicy for users who do not own the
+CRD. Both allow an update of an already invalid object if the invalid field is unchanged (the CRD's rules from
+Kubernetes 1.30). Otherwise nobody could label the object or remove its finalizer.
 """
 
 from __future__ import annotations
@@ -22,21 +23,21 @@ from informer.core.fix_commands import pointer
 from informer.core.resource import Resource
 
 _RULES = "x-kubernetes-validations"
-_LENGTH = 64  # longer than any duration, quantity or timestamp in real use
+_LENGTH = 64  # The `maxLength` to add where one is needed. It exceeds any realistic duration, quantity or timestamp.
 _ANY_LENGTH = {"base64", "string"}
 
 
 @frozen
 class Rules:
-    """The rules of some checks.
+    """The validation rules for a set of checks.
 
     Attributes:
-        crd: the part of the CRD that changes, with everything on the way to it.
-        patch: the same as a JSON patch of the CRD as it is now.
-        policy: the ValidatingAdmissionPolicy.
-        binding: what puts it in force.
-        notes: checks without a rule of one form or the other, and why.
-        needs: the oldest version of Kubernetes that takes each form.
+        crd: A fragment of the CRD that contains only the additions and their parents.
+        patch: The same additions as a JSON patch for the current CRD.
+        policy: The ValidatingAdmissionPolicy.
+        binding: The ValidatingAdmissionPolicyBinding that enforces the policy.
+        notes: Explanations for the checks that lack a rule in either form.
+        needs: The oldest Kubernetes version that supports each form.
     """
 
     crd: Mapping[str, Any]
@@ -48,10 +49,11 @@ class Rules:
 
 
 def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any]) -> Rules:
-    """The rules for checks of a resource.
+    """Build the rules for the checks of a resource.
 
     Raises:
-        CommandError: the CRD has no such version, or no check can be made a rule of.
+        CommandError: The CRD has no schema for the resource's version, or none of the checks can be expressed in
+            CEL.
     """
     number, schema = _schema(crd, resource)
     fragment: dict[str, Any] = {}
@@ -65,7 +67,7 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
         except cel.NoRuleError as error:
             notes.append(f"no rule for {one.check.path}: {error}")
             continue
-        # A rule about whether a field is there stands at its parent, since that of an absent field is not asked.
+        # Attach a rule about a field's presence to its parent, because the rules of an absent field are not evaluated.
         last = one.check.steps[-1:] if one.kind in {"required", "absent"} else ()
         way, node, rest = cel.descend(schema, one.check.steps[: len(one.check.steps) - len(last)])
         try:
@@ -99,10 +101,10 @@ def make(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
 
 
 def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any], *, as_json: bool = False) -> str:
-    """The rules as YAML for `kubectl apply`, with the fragment of the CRD in a comment, or as one JSON object.
+    """Format the rules as YAML for `kubectl apply` with the CRD fragment in a comment, or as one JSON object.
 
     Raises:
-        CommandError: as `make`.
+        CommandError: `make` could not build the rules.
     """
     rules = make(asked, resource, crd)
     if as_json:
@@ -127,10 +129,11 @@ def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
 
 def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
     rule = cel.expression("object", schema, one.check.steps, one.kind, allow=one.check.allow)
-    # A policy does not ratchet as a CRD's rules do, so it is told to.
+    # Unlike a CRD's rules, a policy has no validation ratcheting, so add a condition that allows an unchanged field.
     conditions, places = ["request.operation == 'UPDATE'"], []
     steps = [*takewhile(lambda step: step is not None, one.check.steps)]
-    missing = one.check.required and len(steps) == len(one.check.steps)  # it stays missing while the object changes
+    # For a required field, allow any update of an object that already lacked the field.
+    missing = one.check.required and len(steps) == len(one.check.steps)
     for place in ("oldObject",) if missing else ("object", "oldObject"):
         for step in steps:
             present, place = cel.untyped_member(place, str(step))  # noqa: PLW2901 - one step further down
@@ -151,10 +154,10 @@ def _schema(crd: Mapping[str, Any], resource: Resource) -> tuple[int, Mapping[st
 
 
 def _require_limits(schema: Mapping[str, Any], way: Sequence[str]) -> None:
-    """Refuse a list or map on the way that has no limit: the server refuses rules of unlimited cost."""
+    """Raise `NoRuleError` for a path through an unbounded list or map, because the API server limits a rule's cost."""
     for number, word in enumerate(way):
         limit = {"items": "maxItems", "additionalProperties": "maxProperties"}.get(word)
-        named = number > 0 and way[number - 1] == "properties"  # a field that is called `items`
+        named = number > 0 and way[number - 1] == "properties"  # A field named `items`, not the keyword.
         if limit and not named and limit not in _at(schema, way[:number]):
             path = ".".join(step for step in way[:number] if step != "properties")
             raise cel.NoRuleError(
@@ -164,7 +167,7 @@ def _require_limits(schema: Mapping[str, Any], way: Sequence[str]) -> None:
 
 
 def _require_length(one: CheckOption, way: Sequence[str], node: Mapping[str, Any]) -> None:
-    """Refuse to add a `maxLength` that good values may exceed."""
+    """Raise `NoRuleError` if the rule needs a `maxLength` to be added that valid values might exceed."""
     if _bound(way, node) and (one.kind in _ANY_LENGTH or any(len(word) > _LENGTH for word in one.check.allow)):
         raise cel.NoRuleError("it has no maxLength, which a rule in a list or map needs; set one, or use the policy")
 
@@ -176,7 +179,7 @@ def _at(schema: Mapping[str, Any], way: Iterable[str]) -> Mapping[str, Any]:
 
 
 def _bound(way: Sequence[str], node: Mapping[str, Any]) -> dict[str, int]:
-    """A length that is needed inside lists and maps: the server multiplies what a rule may cost there."""
+    """Return the `maxLength` to add to a string inside a list or map, to keep the rule within the CEL cost budget."""
     inside = "items" in way or "additionalProperties" in way
     text = node.get("type") == "string" or node.get(INT_OR_STRING)
     return {"maxLength": _LENGTH} if inside and text and "maxLength" not in node else {}

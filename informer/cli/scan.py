@@ -1,4 +1,4 @@
-"""`scan`: look once, and name every bad object."""
+"""The `scan` command, which lists a resource once and reports every invalid object."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from informer.listerwatcher.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Scan, or print the rules; returns the exit code: 0 clean, 1 bad objects.
+    """Run the scan, or print the rules for `--print-rules`. Return 1 if any object is invalid, and otherwise 0.
 
     Raises:
-        CommandError: it could not look.
+        CommandError: The objects could not be listed.
     """
     model = None if options.model is None else find_model(options.model)
     async with open_scope(options, verb="list") as scope:
@@ -79,7 +79,7 @@ async def _name_unreadable(options: argparse.Namespace, scope: ScanScope, error:
 def _print(
     options: argparse.Namespace, scope: ScanScope, table: Iterable[str], report: ScanReport, **members: object
 ) -> None:
-    """Print the table, or the report as JSON or YAML with these members replaced."""
+    """Print the table, or for `-o json` and `-o yaml` the report, in which `members` override top-level fields."""
     if options.output == "table":
         scope.announce()
         print(*table, sep="\n")
@@ -90,7 +90,7 @@ def _print(
 
 
 def _checked_by(options: argparse.Namespace) -> str:
-    """The checks in words, since "none of them bad" holds for them alone."""
+    """Describe the checks that were applied, so that a clean result does not claim more than was checked."""
     by = [render.count(len(options.check), "check")] if options.check else []
     by += ["the schema of the CRD"] if options.crd_schema else []
     by += [f"the schema in {one_line(options.crd_file)}"] if options.crd_file else []

@@ -1,4 +1,4 @@
-"""`scan --error`: asks the cluster for what a diagnosis needs, and prints the result."""
+"""The `scan --error` command. It supplies `informer.diagnosis` with data from the cluster and prints the result."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ from informer.listerwatcher.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Returns the exit code: 0 nothing is bad, 1 bad objects, 2 nothing is bad, but the search is not complete.
+    """Run the search. Return 1 if an object is invalid, 2 if none is but the search was incomplete, and otherwise 0.
 
     Raises:
-        CommandError: no error is understood, or it could not look.
+        CommandError: The input has no recognized error, or nothing could be listed.
     """
     log = _read(options.error)
     async with connect(options.kubeconfig, options.context) as api:
@@ -75,7 +75,7 @@ def _read(text: str) -> Log:
             log = Log.read(sys.stdin.buffer)
     if log.errors:
         return log
-    if os.path.isfile(text):  # noqa: PTH113 - false, not an error, for a text that is too long for a name
+    if os.path.isfile(text):  # noqa: PTH113 - unlike Path.is_file(), it does not raise for a very long string
         raise CommandError(
             f"--error takes the text itself; for this file, write --error - < {shlex.quote(one_line(text))}"
         )
@@ -90,7 +90,7 @@ def _read(text: str) -> Log:
 
 @contextmanager
 def _interruptible() -> Iterator[None]:
-    """Let Ctrl-C end a blocking read: asyncio's handler only cancels the task, which a pipe may keep from running."""
+    """Let Ctrl-C interrupt a blocking read. asyncio's SIGINT handler only cancels the task, which cannot react then."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -102,13 +102,13 @@ def _interruptible() -> Iterator[None]:
 
 
 class _Search:
-    """The search of a cluster.
+    """One search of a cluster for the objects that cause the errors of a log.
 
     Attributes:
         errors: The errors of the log, with the kinds that discovery has identified in their records.
-        found: for each resource that could be listed.
-        not_listed: the others and the API groups that did not answer, each with the reason.
-        without_schema: the resources whose CRD could not be read.
+        found: The diagnosis of each resource that could be listed.
+        not_listed: The reason for each resource that could not be listed and each API group whose discovery failed.
+        without_schema: The resources whose CRD could not be read.
     """
 
     def __init__(self, api: CallsApi, cluster: str, options: argparse.Namespace) -> None:
@@ -125,7 +125,7 @@ class _Search:
 
     @property
     def complete(self) -> bool:
-        """The cluster has the kinds of the errors, and each resource could be listed."""
+        """Whether the cluster has every kind that the errors name, and every resource could be listed."""
         return not (self.not_listed or self.plan.missing)
 
     @property
@@ -182,7 +182,7 @@ class _Search:
         try:
             self.found.append(await diagnose(source, surveys, self.options.request_timeout))
         except ApiError as error:
-            if error.status == 401 or error.reason == "ConnectionError":  # the next one would fare no better
+            if error.status == 401 or error.reason == "ConnectionError":  # Every other resource would fail, too.
                 raise
             self.not_listed[str(resource)] = explain(error, self.cluster)
             if is_storage_error(error):
@@ -212,7 +212,7 @@ def _some(names: Sequence[str]) -> str:
 
 
 def _scan(resource: Resource, options: argparse.Namespace, checks: Sequence[CheckOption] = ()) -> str:
-    """The command that scans one resource where this one has looked."""
+    """Return a `scan` command for one resource, with the namespace and the cluster of the current search."""
     words = ["kube-informer", "scan", str(resource)]
     words += ["-n", options.namespace] if options.namespace else ["-A"]
     for name in ("kubeconfig", "context"):
@@ -226,7 +226,7 @@ def _how_to_decide(finding: Finding, resource: Resource, options: argparse.Names
     if finding.verdict is Verdict.KIND_IN_DOUBT:
         return f"If the program that logs the error reads this kind, say so: {_scan(resource, options)} --error ..."
     field = excerpt(path_text(finding.steps), 400)
-    if is_any_field(finding.steps):  # a check of all these fields would refuse the good ones too
+    if is_any_field(finding.steps):  # A check of `spec[*]` would reject the valid fields as well.
         return (
             f"The error names only {finding.steps[0]}, so the bad field may not be listed. "
             "Compare the objects with the program's types or manual, and use kubectl edit."
@@ -267,7 +267,7 @@ def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
 
 
 def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Mapping[str, Any]:
-    """The report of `scan`. Its `resource` and `kind` are None when several were searched, and not just one has bad objects."""
+    """Return the JSON report. `resource` and `kind` are None unless one resource was searched or has invalid objects."""
     subjects = [found for found in search.found if found.report.bad] or search.found
     report = render.as_dict(
         search.total, subjects[0].resource, search.options.namespace, context=context, server=server
@@ -297,7 +297,7 @@ def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Map
 
 
 def _not_searched(log: Log, search: _Search) -> Iterator[str]:
-    """Where the value may still be, and how to look there."""
+    """Yield notes on where the invalid value could still be, and how to search there."""
     options = search.options
     left = ["built-in kinds" if search.plan.everywhere else "other kinds"]
     left += ["other namespaces"] * bool(options.namespace)

@@ -1,4 +1,4 @@
-"""The target of a command: a resource in some namespaces of a cluster, with the checks from the command line."""
+"""Connects to the cluster and resolves the options of `scan` and `watch` to a `ScanScope`."""
 
 from __future__ import annotations
 
@@ -28,18 +28,18 @@ if TYPE_CHECKING:
 
 @frozen
 class ScanScope:
-    """The resource that `scan` and `watch` look at, and how.
+    """The objects that `scan` or `watch` reads, and the checks that it applies to them.
 
     Attributes:
-        api: the client.
-        cluster: its server and context, for messages.
-        resource: what to look at.
-        namespace: where; None for all of them.
-        named: the namespace was named on the command line, and does not come from the context.
-        source: lists and watches it.
-        crd: the CRD that was asked for.
-        by_schema: the check by its schema; None when that was not asked for.
-        checks: all checks.
+        api: The API client.
+        cluster: The server's address and the kubeconfig context, for messages.
+        resource: The resource to read.
+        namespace: The namespace to read, or None for all namespaces.
+        named: Whether the namespace came from `-n` instead of the kubeconfig context.
+        source: The source that lists and watches the objects.
+        crd: The resource's CRD if an option needs it, and otherwise empty.
+        by_schema: The check for `--crd-schema` or `--crd-file`, or None.
+        checks: All checks, including `by_schema`.
     """
 
     api: ConnectedClient
@@ -54,17 +54,18 @@ class ScanScope:
 
     @property
     def where(self) -> str:
-        """The scope in words."""
+        """The namespace, or "the whole cluster", as a phrase for messages."""
         return "the whole cluster" if self.namespace is None else f"namespace {one_line(self.namespace)}"
 
     def announce(self) -> None:
-        """Say on stderr whose answer it is: "none of them bad" in another cluster is no answer."""
+        """Print the cluster's address to stderr, so that the user notices a clean result from the wrong cluster."""
         print(f"looking at {self.where} of {self.cluster}", file=sys.stderr, flush=True)
 
     async def explain_nothing(self) -> None:
-        """Say on stderr why there may be no object, since a misspelt namespace is empty, too.
+        """Print to stderr why no object may have been found, since a misspelled namespace also gives an empty list.
 
-        The server is asked whether the namespace exists; many users may not ask that, and some servers have no namespaces.
+        This tries to get the namespace. If the user lacks permission or the server has no namespaces, the note is
+        less specific.
         """
         if self.namespace is None:
             return
@@ -86,11 +87,12 @@ class ScanScope:
 
 @asynccontextmanager
 async def open_scope(options: argparse.Namespace, *, verb: str) -> AsyncIterator[ScanScope]:
-    """Connect, and ask the cluster what the options mean.
+    """Connect to the cluster, resolve the resource, namespace and checks, and yield them.
 
     Raises:
-        ConfigError: there is no cluster to connect to.
-        CommandError: there is no such thing, or the server refuses; also while the context is open.
+        ConfigError: No usable kubeconfig or service account was found.
+        CommandError: An option cannot be resolved, or a request failed, including a request inside the `async with`
+            block.
     """
     async with connect(options.kubeconfig, options.context) as api:
         cluster = cluster_name(api)
@@ -118,16 +120,16 @@ async def open_scope(options: argparse.Namespace, *, verb: str) -> AsyncIterator
 
 
 def cluster_name(api: ConnectedClient) -> str:
-    """The server and the context, for messages."""
+    """Return the server's address and the kubeconfig context, for messages."""
     user = f"context {api.context}" if api.context else "the account of this pod"
     return one_line(f"{api.configuration.host} ({user})")
 
 
 def _namespace(options: argparse.Namespace, api: ConnectedClient, resource: Resource) -> str | None:
-    """The namespace to look into; None for all. As kubectl: the context's, unless one is named, or all are.
+    """Return the namespace to read, or None for all. As in kubectl, the default is that of the kubeconfig context.
 
     Raises:
-        CommandError: the context's is none that could be.
+        CommandError: The context's namespace is not a valid namespace name.
     """
     if options.all_namespaces or not resource.namespaced:
         return None
@@ -145,6 +147,6 @@ async def _exists(api: ConnectedClient, namespace: str) -> bool | None:
     try:
         await document(api, f"/api/v1/namespaces/{quote(namespace, safe='')}")
     except ApiError as error:
-        # A server without namespaces answers 404 to every path; only one that has them names the one it misses.
+        # A server without namespaces also responds with 404, but does not name the namespace in it.
         return False if is_gone(error, namespace) else None
     return True

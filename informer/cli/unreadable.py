@@ -1,9 +1,11 @@
-"""Finds the stored objects that the API server itself cannot read, after one of them has failed a LIST.
+"""Finds the stored objects that the API server itself cannot read, after such an object has made a LIST fail.
 
-The server names the first object that it cannot decrypt, so the list goes on behind each. It does not name one that it
-cannot convert: then the names come from a version that needs no conversion, and a page that fails is halved until few
-enough are left to ask for each. All lists have a limit and no selector, since only those go past the server's watch
-cache, which the same object keeps from starting.
+- If the API server cannot decrypt an object, its error names the object. `_walk` then continues the LIST after it.
+- If it cannot convert an object, the error has no name. `_compare_versions` then takes the names from a version that
+  needs no conversion, and `_narrow` bisects each failing page until few enough objects remain to get each one.
+
+Every LIST has a limit and no selector, because only such a request bypasses the API server's watch cache, which the
+same object prevents from initializing.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ MAX_OBJECTS = 100
 MAX_READS = 2000
 MAX_SECONDS = 600.0
 _PAGE_SIZE = 500
-_ONE_BY_ONE = 8  # to halve so few objects takes more reads than to ask for each
+_ONE_BY_ONE = 8  # For this many objects or fewer, getting each one takes fewer requests than bisecting.
 
 _NOT_CONVERTED = (
     "Fix the conversion webhook, or the objects: the commands open them in a version that the server can read."
@@ -43,7 +45,7 @@ _NOT_READ = (
 
 @frozen
 class Unreadable:
-    """An object that the server cannot read, with the server's `reason` and what a person can do."""
+    """An object that the API server cannot read, with the server's `reason` and advice for the user."""
 
     namespace: str
     name: str
@@ -53,16 +55,16 @@ class Unreadable:
 
 
 class _GaveUpError(Exception):
-    """The search cannot go on; the text says why."""
+    """The search cannot continue. The message says why."""
 
 
 @define
 class Search:
-    """One search in a namespace, or in all.
+    """One search for objects that the API server cannot read, in one namespace or in all.
 
     Attributes:
-        found: the objects that the server has named or has failed to return, by key.
-        unfinished: why the search ended early; empty when it has covered all objects.
+        found: The objects that the server has named in an error or failed to return, by key.
+        unfinished: Why the search ended early, or an empty string if it covered all objects.
     """
 
     _api: CallsApi
@@ -74,7 +76,7 @@ class Search:
     _reads: int = 0
 
     async def run(self, error: ApiError) -> None:
-        """Search for the cause of the error of a LIST."""
+        """Search for the objects that caused a LIST to fail with `error`."""
         try:
             async with asyncio.timeout(MAX_SECONDS):
                 if not await self._compare_versions(error):
@@ -89,7 +91,7 @@ class Search:
     # ------------------------------------------------------------------ objects that cannot be converted
 
     async def _compare_versions(self, error: ApiError) -> bool:
-        """Search with the names from another version. Returns False if no version can list them."""
+        """Search for objects that fail conversion. Return False for another error, or if no version can be listed."""
         stored = storage_errors.unconverted_version(error)
         if not stored:
             return False
@@ -119,7 +121,7 @@ class Search:
             raise _GaveUpError(f"it fails for all {count} objects, so look at the conversion webhook first")
 
     async def _narrow(self, readable: Resource, token: str, keys: Sequence[str]) -> None:
-        """Search the objects that follow a continue token, which is the same in all versions of a resource."""
+        """Bisect the objects `keys`, which follow a continue token. A token is valid for all versions of a resource."""
         if len(keys) <= _ONE_BY_ONE:
             for key in keys:
                 await self._get(readable, key)
@@ -146,7 +148,7 @@ class Search:
     # ------------------------------------------------------------------ objects that no version can list
 
     async def _walk(self) -> None:
-        """List all objects, skipping those that the server names. One that it does not name ends the search."""
+        """List all objects, skipping each one that an error names. An error without a name ends the search."""
         token, limit, last = "", _PAGE_SIZE, ""
         while True:
             answer = await self._try_list(token, limit)
@@ -190,7 +192,8 @@ class Search:
             try:
                 return await source.list(options)
             except ApiError as error:
-                # For its first half minute the watch cache stands still, and takes each token for one of the future.
+                # During its first half minute, the stalled watch cache rejects every continue token as too new, so
+                # retry.
                 busy = error.status == 429 and not storage_errors.is_storage_error(error)
                 if not (error.version_too_large or busy):
                     raise
@@ -205,9 +208,10 @@ class Search:
 
 
 def _token_after(key: str) -> str:
-    """Make a continue token for the newest state, as the server does after a 410; it gives none behind a failure.
+    """Forge a continue token that resumes after `key` at the latest resource version. A failed LIST returns no token.
 
-    The format is not part of the API. A server that refuses it ends the search with what has been found.
+    The API server issues such tokens after a 410, but their format is not part of the API. If a server rejects the
+    token, the search ends with what it has found so far.
     """
     text = json.dumps({"v": "meta.k8s.io/v1", "rv": -1, "start": f"{key}\0"})
     return base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")

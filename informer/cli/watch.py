@@ -1,4 +1,4 @@
-"""`watch`: follow a resource live, one line for each thing that happens."""
+"""The `watch` command, which prints one line for each change of a resource."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ _PERIOD = 0.5
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Print what happens to a resource until interrupted, or for `--seconds`; returns the exit code.
+    """Print the changes of a resource until the user interrupts or `--seconds` elapse, and return the exit code.
 
     Raises:
-        CommandError: it could not look, and waiting does not help.
+        CommandError: The informer failed permanently, or had not synced when the time ran out.
     """
     async with open_scope(options, verb="watch") as scope:
         return await _follow(scope, options.seconds, InformerOptions(request_timeout=options.request_timeout))
@@ -73,7 +73,7 @@ async def _print_changes(informer: SharedInformer[KubeObject], scope: ScanScope,
     scope.announce()
     if not (len(informer.lister) or informer.health.quarantined):
         await scope.explain_nothing()
-    # No await from here until the stream is open: what comes in between would be neither counted nor printed.
+    # Do not await before the stream is open. A change in between would be neither counted nor printed.
     found = f"{render.count(len(informer.lister), 'object')} of {scope.resource} in {scope.where}"
     print(f"synced: {found}, {informer.health.quarantined} quarantined; following changes", flush=True)
     async with informer.changes() as stream:
@@ -91,7 +91,7 @@ async def _until_synced(informer: SharedInformer[KubeObject], scope: ScanScope) 
 
 
 async def _first(*parts: Coroutine[Any, Any, None]) -> None:
-    """Run until the first part ends; its error is the caller's. None of them may die unseen, as a lone task would."""
+    """Run coroutines concurrently until the first one ends, then cancel the others. Raise the first exception, if any."""
     try:
         async with TaskGroup() as group:
             tasks = [group.create_task(part) for part in parts]
@@ -103,11 +103,11 @@ async def _first(*parts: Coroutine[Any, Any, None]) -> None:
 
 
 async def _print_health(informer: SharedInformer[KubeObject], lines: Lines) -> None:
-    """Say when the state changes, or why it is bad. A snapshot twice a second is soon enough for a reader."""
+    """Poll the informer's health twice a second, and print a line when its state or type of error changes."""
     shown = "starting", ""
     while True:
         now = informer.health
-        # What stands before the colon is the kind of error: `403 Forbidden`, `ConnectionError`. The rest differs each time.
+        # Compare only the type of error before the colon, such as `403 Forbidden`. The rest differs on every attempt.
         kind = (now.last_error or "").partition(":")[0] if now.state == "failing" else ""
         if (now.state, kind) != shown:
             shown = now.state, kind
@@ -116,10 +116,10 @@ async def _print_health(informer: SharedInformer[KubeObject], lines: Lines) -> N
 
 
 async def _until_output_is_closed(stream: TextIO) -> None:
-    """Watch the pipe we print to: `head` has gone long before there is another line to print, as `tail -f` knows, too.
+    """Wait until the reader of the output pipe exits, so that `watch | head` ends without waiting for the next change.
 
     Raises:
-        BrokenPipeError: its other end is closed.
+        BrokenPipeError: The reader has closed the pipe.
     """
     while True:
         if _is_closed(stream):
@@ -133,12 +133,12 @@ def _is_closed(stream: TextIO) -> bool:
         poll.register(stream.fileno(), 0)
         return any(events & (select.POLLERR | select.POLLHUP) for _, events in poll.poll(0))
     except (AttributeError, OSError, ValueError):
-        return False  # no poll on Windows, or no descriptor of the stream: the next line will tell
+        return False  # Windows has no poll(), or the stream has no file descriptor. The next write will fail instead.
 
 
 @define
 class Lines:
-    """Prints one line for each thing that happens, in the words of kubectl where it has any."""
+    """Prints one line per event, labelled like kubectl's watch events (ADDED, MODIFIED, DELETED) where possible."""
 
     _style: render.Style
     _bad: set[str] = field(factory=set, init=False)
@@ -151,7 +151,7 @@ class Lines:
                 recovered = obj.key in self._bad
                 self._bad.discard(obj.key)
                 self._ended.discard(obj.key)
-                if not initial or recovered:  # what was there from the beginning has been counted
+                if not initial or recovered:  # The initial objects were already counted in the "synced" line.
                     self._say("good", "RECOVERED" if recovered else "ADDED", obj.key)
             case Updated(_, new):
                 self._say("changed", "MODIFIED", new.key)
@@ -164,14 +164,14 @@ class Lines:
                 self._quarantined(entry)
 
     def transition(self, change: QuarantineChange) -> None:
-        """Print that an object has gone which could never be read: only the quarantine knows."""
+        """Print the deletion of a quarantined object. The cache reports none if the object was never valid."""
         if change.transition is Transition.DELETED and change.entry.key in self._bad:
             self._bad.discard(change.entry.key)
             self._ended.add(change.entry.key)
             self._say("changed", "DELETED", change.entry.key, "it was quarantined")
 
     def health(self, health: Health) -> None:
-        """The state has changed."""
+        """Print a change of the informer's health."""
         role = {"live": "good", "starting": "dim"}.get(health.state, "bad")
         why = one_line(health.last_error) if health.state == "failing" and health.last_error else ""
         self._say(role, "HEALTH", health.state, why)

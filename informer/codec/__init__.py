@@ -1,3 +1,3 @@
-"""JSON without decoding it: split, cut out, read a few fields."""
+"""Splits JSON and reads single fields from it without decoding whole objects. Also reads and writes YAML."""
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Split JSON by its brackets alone, for bytes that a JSON parser refuses.
+"""Splits JSON by matching its brackets, for input that a JSON parser rejects.
 
-One item with `NaN` or a lone surrogate in it makes a parser refuse the page it stands in. Counting brackets outside of
-strings still finds where each item begins and ends, so that one item cannot take its neighbours along.
+A single item that contains `NaN` or a lone surrogate makes a parser reject the whole LIST response. Matching the
+brackets outside strings still finds where each item begins and ends, so the other items remain usable.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import sys
 from collections.abc import Iterator
 from itertools import accumulate
 
-# A whole string, or one structural byte. The last alternative is a quote whose string has no end.
-# Possessive, because the notes for going back would take 2 GB over a string of 16 million escapes.
+# Matches a whole string or one structural byte. The last alternative matches the quote of an unterminated string. The
+# quantifiers are possessive because backtracking state would take 2 GB for a string of 16 million escapes.
 _TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"|[{}\[\],:]|"', re.DOTALL)
 _CLOSES = {ord("}"): ord("{"), ord("]"): ord("[")}
 _REST_OF_STRING = rb'[^"\\]*+(?:\\.[^"\\]*+)*+'
@@ -22,19 +22,20 @@ _IN_BRACKETS = re.compile(rb'(?:[^"{}\[\]]++|"%b")*+' % _REST_OF_STRING, re.DOTA
 _OUTSIDE = re.compile(rb'[^"{}\[\],]*+')
 _BRACE = ord("{")
 _NO_BRACE_OR_QUOTE = bytes(byte for byte in range(256) if byte not in b'{}"\\')
-_STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")  # 1 and -1
+# As signed bytes: +1 for an opening bracket, -1 for a closing one.
+_STEPS = bytes.maketrans(b"{[]}", b"\x01\x01\xff\xff")
 _NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'{[]}"')
 
 
 class ScanError(ValueError):
-    """The brackets do not match, or the text is no object or list at all."""
+    """The brackets do not match, or the input is not the expected JSON object or list."""
 
 
 class Scanner:
-    """Finds the end of one element of a list, in a text that begins with it and is still growing.
+    """Finds the end of one list element incrementally, in a buffer that starts with the element and is still growing.
 
     Attributes:
-        at: how far it has read.
+        at: The offset up to which the buffer has been scanned.
     """
 
     def __init__(self) -> None:
@@ -43,10 +44,11 @@ class Scanner:
         self._in_string = False
 
     def find_end(self, data: bytearray, until: int) -> bool:
-        """Read on, up to `until`; True when `at` is the comma or the bracket after the element.
+        """Continue scanning up to offset `until`, and return whether `at` is now the comma or bracket after the
+        element.
 
         Raises:
-            ScanError: the brackets do not match.
+            ScanError: The brackets do not match.
         """
         until = min(until, len(data))
         while True:
@@ -54,7 +56,7 @@ class Scanner:
             skipped = skip.match(data, self.at, until)
             assert skipped is not None
             self.at = skipped.end()
-            if self.at == until or (byte := data[self.at]) == ord("\\"):  # half of an escape
+            if self.at == until or (byte := data[self.at]) == ord("\\"):  # The data may end inside an escape.
                 return False
             if byte == ord('"'):
                 self._in_string = not self._in_string
@@ -68,12 +70,16 @@ class Scanner:
 
 
 def deeper_than(limit: int, text: bytes, most_objects: int = sys.maxsize) -> bool:
-    """True when more than `limit` brackets are open at some place, of which no more than `most_objects` can be braces."""
-    # Most texts have fewer than that in all. `replace` finds that out for a pod in 2 µs, `count` in 9.
+    """Return whether JSON is nested more than `limit` levels deep.
+
+    `most_objects` is an upper bound on how many of the levels can be objects, which lets most calls return early.
+    """
+    # Most objects have fewer than `limit` opening brackets in total. For a pod, counting them with `replace` takes 2
+    # µs, and with `count` 9 µs.
     left = limit - len(text) + len(text.replace(b"[", b""))
     if left >= most_objects or (left >= 0 and _BRACE not in text.replace(b"{", b" ", left)):
         return False
-    # Most braces of the others are empty, as in managedFields, or belong to JSON inside a string.
+    # In the remaining objects, most braces cannot add depth: they are empty, as in managedFields, or inside a string.
     if text.translate(None, _NO_BRACE_OR_QUOTE).count(b'{"') < left:
         return False
     steps = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")
@@ -82,10 +88,10 @@ def deeper_than(limit: int, text: bytes, most_objects: int = sys.maxsize) -> boo
 
 
 def members(data: bytes | bytearray | memoryview) -> dict[str, memoryview]:
-    """The members of one JSON object, undecoded. Of a name that stands twice, the last one counts.
+    """Return the undecoded fields of a JSON object. If a name occurs twice, the last value wins.
 
     Raises:
-        ScanError: the brackets do not match, or this is no object.
+        ScanError: The brackets do not match, or the input is not an object.
     """
     found: dict[str, memoryview] = {}
     for part in _parts(data, b"{"):
@@ -100,16 +106,16 @@ def members(data: bytes | bytearray | memoryview) -> dict[str, memoryview]:
 
 
 def elements(data: bytes | bytearray | memoryview) -> list[memoryview]:
-    """The elements of one JSON list, undecoded.
+    """Return the undecoded elements of a JSON list.
 
     Raises:
-        ScanError: the brackets do not match, or this is no list.
+        ScanError: The brackets do not match, or the input is not a list.
     """
     return list(_parts(data, b"["))
 
 
 def _parts(data: bytes | bytearray | memoryview, opener: bytes) -> Iterator[memoryview]:
-    """The stretches between the commas of the outermost bracket, white space stripped."""
+    """Yield the comma-separated parts inside the outermost brackets, without surrounding whitespace."""
     view = memoryview(data)
     body = _strip(view)
     if bytes(body[:1]) != opener:
@@ -146,7 +152,7 @@ def _unescape(quoted: bytes) -> str:
         try:
             return str(json.loads(text, strict=False))
         except ValueError:
-            pass  # an escape that JSON does not know: as it stands
+            pass  # The name has an invalid escape, so return it as written.
     return text[1:-1]
 
 

@@ -1,8 +1,9 @@
-"""YAML as kubectl reads it: another way to write JSON.
+"""Reads and writes YAML the way kubectl interprets it.
 
-PyYAML and kubectl agree on the syntax, but not on what a word without quotes means. To kubectl `=`, `2024-01-01` and `12:30` are
-strings, `1e3` is a number, `y` is true, and every key becomes a string. So PyYAML only parses here, and the values are built from
-its events. It comes with both Kubernetes clients, and is imported on first use.
+PyYAML and kubectl agree on the syntax, but not on the type of an unquoted scalar. To kubectl, `=`, `2024-01-01` and
+`12:30` are strings, `1e3` is a number, `y` is true, and every key becomes a string. This module therefore uses only
+PyYAML's parser and builds the values from its events. PyYAML is a dependency of both Kubernetes clients, and is
+imported on first use.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from attrs import Factory, define
 
 MAX_DEPTH: Final = 200
 MAX_ALIASED: Final = 1_000_000
-"""The number of values that aliases may repeat. Ten lines of them can stand for billions."""
+"""The most values that aliases may expand to. Ten lines of nested aliases can expand to billions."""
 
 _WORDS: Final = {
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON", "true", "True", "TRUE"), True),
@@ -40,22 +41,23 @@ _TYPES: Final[dict[str, set[type]]] = {
 
 
 def load_all(data: bytes | str, text_keys: Container[str] = ()) -> list[Any]:
-    """Return the documents of a YAML or JSON file as JSON values, without the empty ones.
+    """Return the non-empty documents of a YAML or JSON file as JSON values.
 
-    A YAML word under one of `text_keys`, or in a list there, stays as it is written unless it is null.
+    An unquoted YAML scalar under one of `text_keys`, or in a list there, stays a string unless it is null.
 
     Raises:
-        ValueError: it cannot be read. The message names the line and does not quote it, since it may hold a secret.
+        ValueError: The file cannot be parsed. The message gives the line number but not the line, which may contain
+            a secret.
     """
     text = _text(data).removeprefix("\ufeff")
     if text.lstrip().startswith("{"):
-        with suppress(ValueError, RecursionError):  # YAML may start like that too
+        with suppress(ValueError, RecursionError):  # A YAML flow mapping also starts with a brace.
             return list(_json_documents(text))
     import yaml  # noqa: PLC0415
 
     events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
     try:
-        # Each builder takes the events of its document out of the stream.
+        # Each builder consumes the events of one document from the shared stream.
         documents = [_Builder(events, text_keys).value(event) for event in events if isinstance(event, yaml.NodeEvent)]
     except yaml.MarkedYAMLError as error:
         raise _error(error.problem_mark, error.problem) from None
@@ -65,7 +67,7 @@ def load_all(data: bytes | str, text_keys: Container[str] = ()) -> list[Any]:
 
 
 def load(data: bytes | str, text_keys: Container[str] = ()) -> Any:
-    """Return the first document, or None for an empty file; raises ValueError as `load_all` does."""
+    """Return the first document, or None if the file is empty. Raise `ValueError` if it cannot be parsed."""
     return next(iter(load_all(data, text_keys)), None)
 
 
@@ -84,7 +86,7 @@ def dump(*documents: Any) -> str:
 def _text(data: bytes | str) -> str:
     if isinstance(data, str):
         return data
-    utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # what PowerShell's `>` writes
+    utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>` writes UTF-16.
     return data.decode("utf-16" if utf16 else "utf-8", errors="replace")
 
 
@@ -148,7 +150,7 @@ class _Builder:
 
 
 def _members(event: Any, key: Any, value: Any) -> dict[str, Any]:
-    """Return the members that one entry adds to a mapping: its own, or those that `<<` merges."""
+    """Return what one entry adds to a mapping: its key and value, or for the merge key `<<` the merged fields."""
     if key == "<<" and not getattr(event, "style", None):
         merged = value if isinstance(value, list) else [value]
         if not all(isinstance(one, dict) for one in merged):

@@ -1,4 +1,4 @@
-"""An object's metadata, read from its bytes: fast where they are as the server writes them, and as much as possible where not."""
+"""Reads an object's metadata from its JSON, with a fast path for valid input and a fallback for malformed input."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _IDENTITY_FIELDS = ("name", "namespace", "uid", "resource_version")
 
 
 class ReadOnlyDict(dict[str, str]):
-    """A dict that many readers share, so it refuses changes. Its copies are ordinary dicts."""
+    """A dict that rejects changes because all readers of a cached object share it. Its copies are ordinary dicts."""
 
     __slots__ = ()
 
@@ -44,7 +44,14 @@ class ReadOnlyDict(dict[str, str]):
 
 
 class OwnerReference(Struct, gc=False, frozen=True):
-    """One entry of `metadata.ownerReferences`."""
+    """One entry of `metadata.ownerReferences`.
+
+    Attributes:
+        kind: The owner's kind.
+        name: The owner's name.
+        uid: The owner's UID.
+        controller: Whether the owner is the object's managing controller.
+    """
 
     kind: str = ""
     name: str = ""
@@ -110,7 +117,7 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW164
     def __repr__(self) -> str:
         return f"{type(self).__name__}({', '.join(f'{name}={value!r}' for name, value in self.__rich_repr__())})"
 
-    if not TYPE_CHECKING:  # a type checker refuses such an attribute by itself, and would then no longer
+    if not TYPE_CHECKING:  # Hidden from type checkers, which would otherwise accept any attribute name.
 
         def __getattr__(self, name: str) -> Any:
             raise AttributeError(f"ObjectMeta has no attribute {name!r}; read {_elsewhere(name)}")
@@ -127,9 +134,9 @@ def _elsewhere(name: str) -> str:
 
 
 class Head(Struct, gc=False):
-    """The identity of an object.
+    """The metadata that an informer reads from every object: its identity, version and labels.
 
-    `managed_fields` is the JSON text of that member, empty when there is none.
+    `managed_fields` is the undecoded JSON of `metadata.managedFields`, or empty if the object has none.
     """
 
     name: str = ""
@@ -164,13 +171,14 @@ _meta = msgspec.json.Decoder(_WireMeta).decode
 
 
 def read_head(raw: bytes) -> Head | None:
-    """Return the head of an object; None when it has to be looked at more closely (`read_head_tolerant`)."""
+    """Return the `Head` of an object, or None if the object is malformed and needs `read_head_tolerant`."""
     try:
         meta: _WireHeadMeta = _head(raw).metadata
         labels = read_labels(bytes(meta.labels)) if meta.labels else _NO_LABELS
     except DECODE_ERRORS:
         return None
-    # An object around another takes five bytes, `{"":}`, and two are around the managedFields. Counting takes 9,000 instructions.
+    # Bound the nesting depth from the size, because counting braces takes 9,000 instructions. Each level of objects
+    # needs at least five bytes (`{"":}`), and managedFields is itself two levels deep.
     inside = len(meta.managed_fields)
     outside = len(raw) - inside
     if brackets.deeper_than(MAX_DEPTH, raw, 3 + (max(outside, inside)) // 5):
@@ -180,29 +188,31 @@ def read_head(raw: bytes) -> Head | None:
 
 @lru_cache(maxsize=4096)
 def read_labels(text: bytes) -> Mapping[str, str]:
-    """Return the labels in a JSON text. Equal ones are one mapping: the pods of a Deployment all have the same few.
+    """Decode labels. Equal JSON gives the same mapping, which saves memory because the pods of a workload share labels.
 
     Raises:
-        msgspec.MsgspecError: and the other `DECODE_ERRORS`, when they are no labels.
+        msgspec.MsgspecError: The input is not a map of strings. The other `DECODE_ERRORS` are possible as well.
     """
     labels: Mapping[str, str] = _labels(text)
     return labels
 
 
-# An event of a built-in kind, whose members come in the order of its Go types: only plain texts stand before the uid.
+# Matches the UID in a watch event of a built-in kind. Its fields are in the order of the Go struct, so only a few
+# string fields come before the UID.
 _UID_EARLY = re.compile(
     rb'\{"type":"[A-Z]+","object":\{(?:"(?:kind|apiVersion)":"[^"\\]*",)*'
     rb'"metadata":\{(?:"(?:name|generateName|namespace|selfLink)":"[^"\\]*",)*"uid":"([^"\\]+)"'
 )
-# Custom resources have theirs in alphabetical order.
+# The fields of a custom resource are in alphabetical order, so its UID follows its resourceVersion.
 _VERSION = b'"resourceVersion":"'
 _UID_LATE = re.compile(rb'"resourceVersion":"[^"\\]*","uid":"([^"\\]+)"')
 
 
 def read_uid_fast(data: bytes, start: int, end: int) -> str:
-    """Return the uid of the object in the event `data[start:end]` without decoding it; empty when it is not beyond doubt.
+    """Return the object's UID from the watch event in `data[start:end]` without decoding, or "" if it is ambiguous.
 
-    In a custom resource it is the one beside the resource version: the first one may be its owner's.
+    In a custom resource, the first `uid` may belong to an owner reference, so this takes the one after
+    `resourceVersion`.
     """
     found = _UID_EARLY.match(data, start, end)
     if found is None:
@@ -213,9 +223,9 @@ def read_uid_fast(data: bytes, start: int, end: int) -> str:
 
 
 def read_head_tolerant(raw: bytes) -> Head:
-    """Read what is left of a broken object's head; a field that cannot be read is empty.
+    """Read as much as possible of a malformed object's `Head`. A field that cannot be read is empty.
 
-    Without a readable namespace the name is worth nothing: it would be another object's key.
+    If the namespace is malformed, the name is dropped too, because the name alone could be another object's key.
     """
     meta = _loose_metadata(raw)
     name, namespace, uid, version = (
@@ -226,13 +236,14 @@ def read_head_tolerant(raw: bytes) -> Head:
     return Head(name, namespace, uid, version, texts_of(meta.get("labels")))
 
 
-# An object whose metadata stands first, as the API server writes nearly all kinds.
+# Matches an object in which only apiVersion and kind precede the metadata, as is true for nearly all kinds.
 _METADATA_FIRST = re.compile(rb'\{(?:"(?:apiVersion|kind)":"[^"\\]*",)*"metadata":\{')
 
 
 def without_managed_fields(raw: bytes, head: Head) -> bytes:
-    """Return the object's text without its `metadata.managedFields`, which are a third of many objects."""
-    # A name with its quotes is never inside a string, and nothing before the metadata's own has this value.
+    """Return the object's JSON without `metadata.managedFields`, which often makes up a third of it."""
+    # A byte search is safe: quotes inside a string are escaped, so `name` only matches a real key, and the first such
+    # key that is followed by the known value is the metadata's own.
     name = b'"managedFields":'
     start = raw.find(name) if head.managed_fields and _METADATA_FIRST.match(raw) else -1
     while start >= 0 and not raw.startswith(bytes(head.managed_fields), start + len(name)):
@@ -246,7 +257,7 @@ def without_managed_fields(raw: bytes, head: Head) -> bytes:
 
 
 def _without_managed_fields_slow(raw: bytes) -> bytes:
-    """The same for members in any order, with any white space."""
+    """Remove `metadata.managedFields` by parsing and re-encoding, which works for any field order and whitespace."""
     try:
         members = _members(raw)
         meta = _members(members["metadata"])
@@ -258,7 +269,7 @@ def _without_managed_fields_slow(raw: bytes) -> bytes:
 
 
 def read_metadata(raw: bytes) -> ObjectMeta:
-    """Return the metadata of an object; members of a wrong type read as empty, since only the server writes them."""
+    """Return an object's metadata. A field of the wrong type is treated as empty instead of raising an error."""
     try:
         meta: ObjectMeta = _meta(raw).metadata
     except DECODE_ERRORS:
@@ -293,7 +304,7 @@ def _salvage_metadata(raw: bytes) -> ObjectMeta:
 
 
 def _loose_metadata(raw: bytes) -> dict[str, Any]:
-    """The members of `metadata`, each read on its own: a broken annotation must not take the name along."""
+    """Decode each field of `metadata` separately, so that a malformed annotation does not also lose the name."""
     try:
         meta = brackets.members(raw).get("metadata")
         return {} if meta is None else {name: loosely(value) for name, value in brackets.members(meta).items()}

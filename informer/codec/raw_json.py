@@ -1,8 +1,10 @@
-"""Bytes to items without decoding the objects; the one place that knows msgspec's decoders.
+"""Splits LIST responses and watch events into objects without decoding the objects.
 
-A page or a watch line is split with `msgspec.Raw` (1.7 µs per object, `json.loads` takes 140), each item is copied so
-that one survivor does not pin its page, and only the few members that identify an object are read. What msgspec does not
-check in members it skips (UTF-8), or refuses for the whole page (`NaN`, lone surrogates, nesting), is handled here.
+Splitting with `msgspec.Raw` takes 1.7 µs per object, whereas `json.loads` takes 140 µs. The caller copies each item,
+so that one cached object does not keep the whole response in memory.
+
+This module also works around two properties of msgspec. It does not validate UTF-8 in the fields that it skips, and
+it rejects a whole response if one item has `NaN`, a lone surrogate or too deep nesting.
 """
 
 from __future__ import annotations
@@ -18,19 +20,19 @@ from informer.codec import brackets
 
 T = TypeVar("T")
 
-# Everything msgspec raises over bytes it does not like. RecursionError: nesting deeper than the interpreter's limit.
+# What msgspec raises for invalid input. RecursionError means that the nesting exceeds the interpreter's limit.
 DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 MAX_DEPTH = 768
-"""How deeply a readable object may be nested. Python 3.11 stops at 1,000 levels less its stack, later ones far beyond."""
+"""The maximum nesting depth of a valid object. Python 3.11 can decode 1,000 levels minus the current stack depth."""
 
 
 class WireError(ValueError):
-    """Bytes that are not what the Kubernetes API promises."""
+    """A response does not have the format that the Kubernetes API specifies."""
 
 
 class ListBody(Struct):
-    """A list answer with its items undecoded; `items` is None when the body has no such member."""
+    """A LIST response with undecoded items. `items` is None if the response has no such field."""
 
     kind: str
     api_version: str
@@ -40,7 +42,7 @@ class ListBody(Struct):
 
 
 class Status(Struct, gc=False):
-    """A `v1.Status` as far as it is well-formed."""
+    """The well-formed fields of a `v1.Status`. Missing or malformed fields have their defaults."""
 
     message: str = ""
     reason: str = ""
@@ -74,10 +76,10 @@ _members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
 def split_list(body: bytes | bytearray) -> ListBody:
-    """Split a list answer into undecoded items.
+    """Split a LIST response into undecoded items.
 
     Raises:
-        WireError: the body is no JSON object, or its brackets do not match.
+        WireError: The body is not a JSON object, or its brackets do not match.
     """
     try:
         page = _list(body)
@@ -102,10 +104,10 @@ def _scan_list(body: bytes | bytearray) -> ListBody:
 
 
 def split_event(line: bytes) -> tuple[str, Raw | memoryview]:
-    """Split one watch line into its type and its undecoded object.
+    """Split one line of a watch stream into the event type and the undecoded object.
 
     Raises:
-        WireError: the line is no event: the stream cannot be trusted from here on.
+        WireError: The line is not a watch event, so the rest of the stream cannot be trusted.
     """
     try:
         event = _event(line)
@@ -121,22 +123,23 @@ def split_event(line: bytes) -> tuple[str, Raw | memoryview]:
     return event.type, event.object
 
 
-# How the API server writes nearly all events. The lookahead refuses another end at once, or `.*` would go back over the line.
+# Matches the usual form of a watch event. The lookahead rejects a line that does not end in `}}` at once. Without it,
+# `.*` would backtrack over the whole line.
 _USUAL = re.compile(rb'\{"type":"(?:MODIFIED|ADDED)","object":(?=.*+(?<=\}\}))(\{.*)\}', re.DOTALL).fullmatch
 
 
 def split_event_fast(data: bytes, start: int, end: int) -> bytes | None:
-    """Return the object of an ADDED or MODIFIED event, if the line there looks as the API server writes it; else None.
+    """Return the object of the ADDED or MODIFIED event in `data[start:end]`, or None if its form is unusual.
 
-    Cut out by its place, which spares a pass over the bytes. It is the object if it decodes as one JSON text, which its reader finds
-    out anyway; if it does not, `split_event` tells what the line is.
+    The object is sliced out by position, which saves a pass over the bytes. The slice is not validated: if it later
+    fails to decode as one JSON value, the caller must fall back to `split_event`.
     """
-    found = _USUAL(data, start, end)  # `.*` goes to the end in one step
+    found = _USUAL(data, start, end)  # `.*` jumps to the end without examining each byte.
     return found and found[1]
 
 
 def text_problem(raw: bytes) -> str | None:
-    """Why these bytes are no JSON text in UTF-8, or None. msgspec does not look inside the strings it skips."""
+    """Return why the bytes are not valid UTF-8, or None. msgspec does not check the strings that it skips."""
     if raw.isascii():
         return None
     try:
@@ -147,7 +150,7 @@ def text_problem(raw: bytes) -> str | None:
 
 
 def json_problem(raw: bytes) -> str | None:
-    """Why these bytes are no JSON text for a strict reader, or None. O(size): for bytes already under suspicion."""
+    """Return why the bytes are not strict JSON, or None. This reads all bytes, so use it only after a failure."""
     if brackets.deeper_than(MAX_DEPTH, raw):
         return f"nested too deeply: more than {MAX_DEPTH} levels"
     try:
@@ -158,34 +161,34 @@ def json_problem(raw: bytes) -> str | None:
 
 
 def decode_json(raw: bytes) -> Any:
-    """Decode a whole JSON text, strictly.
+    """Decode JSON strictly.
 
     Raises:
-        ValueError: it is not valid JSON; the message names the byte.
+        ValueError: The input is not valid JSON.
     """
     try:
         return _any(raw)
     except DECODE_ERRORS as error:
-        del raw  # some print the local variables of a traceback, and these may be a Secret's
+        del raw  # Error trackers record the local variables of a traceback, and this may be a Secret.
         raise ValueError(f"not readable as JSON: {error}") from None
 
 
 def encode_sorted(value: Any) -> bytes:
-    """JSON text that is the same for equal values, whatever the order of their members."""
+    """Encode a value as JSON with sorted keys, so that equal values give equal bytes."""
     return msgspec.json.encode(value, order="sorted")
 
 
 def decode_member(raw: bytes, name: str) -> Any:
-    """Decode one member of an object and skip the others.
+    """Decode one top-level field of a JSON object and skip the others.
 
     Raises:
-        KeyError: there is no such member.
-        ValueError: the object or the member is not valid JSON.
+        KeyError: The object has no such field.
+        ValueError: The object or the field is not valid JSON.
     """
     try:
         member = _members(raw).get(name)
     except DECODE_ERRORS as error:
-        del raw  # as above
+        del raw  # Keep a Secret out of the traceback's local variables.
         raise ValueError(f"not readable as JSON: {error}") from None
     del raw
     if member is None:
@@ -194,22 +197,23 @@ def decode_member(raw: bytes, name: str) -> Any:
 
 
 def member_names(raw: bytes) -> Sequence[str]:
-    """Return the names of an object's members.
+    """Return the top-level field names of a JSON object.
 
     Raises:
-        ValueError: it is no valid JSON object.
+        ValueError: The input is not a valid JSON object.
     """
     try:
         return [*_members(raw)]
     except DECODE_ERRORS as error:
-        del raw  # as above
+        del raw  # Keep a Secret out of the traceback's local variables.
         raise ValueError(f"not readable as JSON: {error}") from None
 
 
 def read_status(body: bytes, *, expected: bool = False) -> Status | None:
-    """The Status in these bytes, pretty-printed or not; None when they hold none.
+    """Parse a response body as a `v1.Status`, or return None if it is something else.
 
-    Some servers leave out its kind. Then it must say `Failure`, or have a code or a reason where a Status is `expected`.
+    Some servers omit `kind`. Such a body counts if its `status` is `Failure`, or if the caller `expected` a Status
+    and the body has a `code` or a `reason`.
     """
     value = loosely(body)
     if not isinstance(value, dict):
@@ -231,7 +235,7 @@ def read_status(body: bytes, *, expected: bool = False) -> Status | None:
 
 
 def excerpt(data: bytes | bytearray | memoryview, limit: int = 80) -> str:
-    """The beginning of some bytes, printable and short, for a message."""
+    """Return the first bytes as a printable string for an error message."""
     shown = ascii(bytes(data[:limit]))[1:]
     return shown if len(data) <= limit else f"{shown}…"
 
@@ -241,7 +245,7 @@ _LONG_WAIT = 10**9
 
 
 def loosely(raw: bytes | memoryview | None) -> Any:
-    """The value, None when there is none, `_UNREADABLE` when it is no JSON."""
+    """Decode JSON without raising. Return None if `raw` is None, and the sentinel `_UNREADABLE` if it is invalid."""
     if raw is None:
         return None
     try:
@@ -251,11 +255,11 @@ def loosely(raw: bytes | memoryview | None) -> Any:
 
 
 def text_of(value: object) -> str:
-    """Return the value if it is text, else an empty string."""
+    """Return the value if it is a string, and otherwise an empty string."""
     return value if isinstance(value, str) else ""
 
 
 def texts_of(value: object) -> dict[str, str]:
-    """Return the members of an object whose values are texts."""
+    """Return the entries of a dict that have string values, or an empty dict if the value is not a dict."""
     items = value.items() if isinstance(value, dict) else ()
     return {name: text for name, text in items if isinstance(text, str)}

@@ -1,3 +1,3 @@
-"""The values and errors that every layer passes on."""
+"""Value types, errors and asyncio helpers that all other layers share."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks of the functions that a user passes: when they are passed, and not at their first call."""
+"""Validates a user's callbacks when they are registered, so that a mistake does not wait for the first call."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from functools import partial
 
 
 def require_takes(function: Callable[..., object] | None, count: int, what: str) -> None:
-    """Refuse a function that cannot be called with so many arguments: now, and not at the first change.
+    """Check that a function can be called with `count` positional arguments. `what` names it in the error.
 
     Raises:
-        TypeError: it takes fewer, or more, or keyword arguments only; or it is no function.
+        TypeError: It has an incompatible signature, or is neither callable nor None.
     """
     if function is None:
         return
@@ -19,7 +19,7 @@ def require_takes(function: Callable[..., object] | None, count: int, what: str)
         raise TypeError(f"{what} must be a function, not {type(function).__name__}; pass it without calling it")
     try:
         signature = inspect.signature(function)
-    except (ValueError, TypeError):  # some builtins have none
+    except (ValueError, TypeError):  # Some built-in functions have no signature.
         return
     try:
         signature.bind(*[None] * count)
@@ -32,7 +32,7 @@ def require_takes(function: Callable[..., object] | None, count: int, what: str)
 
 
 def is_asynchronous(function: Callable[..., object]) -> bool:
-    """True if a call only makes a coroutine or an asynchronous generator, also behind a `partial` or an object's `__call__`."""
+    """Return whether a callable is `async def`, looking through `functools.partial` and an object's `__call__`."""
     while isinstance(function, partial):
         function = function.func
     candidates = (function, type(function).__call__)

@@ -1,4 +1,4 @@
-"""Problems of one object, as values that are safe to log: short, printable, and never a secret."""
+"""`Problem`, which describes one invalid field of an object, and helpers that make untrusted strings safe to log."""
 
 from __future__ import annotations
 
@@ -14,24 +14,28 @@ JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array",
 
 REFUSED_AS_A_WHOLE = "it is refused as a whole, and which value in it is wrong is not known; use kubectl edit"
 
-# What is expected in Kubernetes' formats of text. No right value has a quote or a backslash, so their fix commands are short.
+# The `expected` descriptions of Kubernetes' string formats. No valid value contains a quote or a backslash, so their
+# fix commands need no escaping.
 A_DURATION = "a duration such as 10m"
-A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"  # the server takes 500m for half a byte
+# The example names the use of each unit, because the API server would accept a storage size of 500m as half a byte.
+A_QUANTITY = "a quantity such as 500m for CPU or 10Gi for bytes"
 A_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00Z"
 A_MICRO_TIME = "an RFC 3339 timestamp such as 2030-01-31T12:00:00.000000Z"
 FORMATS = frozenset({A_DURATION, A_QUANTITY, A_TIME, A_MICRO_TIME})
 
 _VALUE_LIMIT = 120
 _REASON_LIMIT = 400
-# Go writes `<`, `>` and `&` as escapes. The last alternative takes a pair of backslashes, after which nothing is escaped.
+# Matches a JSON escape such as `\u003c`, which Go writes for `<`, `>` and `&`. The last alternative consumes other
+# escapes, so that the text after an escaped backslash is not mistaken for an escape.
 _ESCAPE = re.compile(r"\\(?:u00([2-7][0-9a-fA-F])|.)", re.DOTALL)
-_DECODED = 6 * _VALUE_LIMIT  # longer ones do not fit even if they are nothing but escapes
+_DECODED = 6 * _VALUE_LIMIT  # A longer value would be truncated even if it consisted only of six-character escapes.
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
-    """Return any text as one short line of printable ASCII; a JSON text that fits stays an equal JSON text.
+    """Return a string as one line of printable ASCII, truncated after `limit` characters.
 
-    Characters beyond ASCII come as JSON escapes: they may turn the reading direction or look like others.
+    Other characters become JSON escapes, because they could reverse the text direction or imitate other characters.
+    JSON that needs no truncation therefore keeps its meaning.
     """
     head = text[:limit]
     if not (head.isascii() and head.isprintable()):
@@ -42,7 +46,7 @@ def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
 
 
 def _path(parts: Iterable[str | int]) -> Path:
-    """The path as a tuple. What is none is refused where a check makes it, and not when the log wants to name it."""
+    """Convert a path to a tuple. Validating it here reports a mistake in the check, not later in the logging code."""
     path = tuple(parts)
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
@@ -50,10 +54,10 @@ def _path(parts: Iterable[str | int]) -> Path:
 
 
 def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
-    """The names of JSON types as a tuple, each once.
+    """Return the names of JSON types as a tuple without duplicates.
 
     Raises:
-        ValueError: one of them is no such name.
+        ValueError: A name is not that of a JSON type.
     """
     types = tuple(dict.fromkeys(names))
     if not all(name in get_args(JsonType) for name in types):
@@ -67,7 +71,7 @@ def are_plain(values: Iterable[object]) -> bool:
 
 
 def readable(text: str) -> str:
-    """A JSON text whose escapes of printable ASCII are the characters themselves, as far as they can be; a long one as it is."""
+    """Replace needless Unicode escapes of printable ASCII in JSON with their characters. Long input is unchanged."""
     return _ESCAPE.sub(_readable, text) if len(text) <= _DECODED else text
 
 
@@ -76,7 +80,7 @@ def _short_value(text: str) -> str:
 
 
 def _readable(escape: re.Match[str]) -> str:
-    """The character of a JSON escape that need not be one; the text stays an equal JSON text."""
+    """Return the character for an escape that JSON does not require, and any other escape unchanged."""
     character = chr(int(escape[1], 16)) if escape[1] else ""
     return character if character.isprintable() and character not in {"", '"', "\\"} else escape[0]
 
@@ -87,28 +91,31 @@ def _short_reason(text: str) -> str:
 
 @frozen
 class Problem:
-    """One offending field.
+    """One invalid field of an object, as reported by a check or a decoder.
 
-    The texts are made short and printable here, so they can stand in a log line as they are.
+    The constructor truncates the strings and escapes unprintable characters, so they are safe to log.
 
     Attributes:
-        path: where, such as `("spec", "groups", 1, "tenant")`; empty when the decoder does not tell.
-        value: the offending value as JSON text, never dropped for being falsy; shortened when long, and then no JSON any
-            more. Empty when there is none: the field is missing, or its resource is sensitive.
-        reason: why it is refused.
-        expected: what would be accepted, as a few words: `a duration such as 10m`.
-        expected_is_constant: `expected` is the same for every object, so a sensitive one may show it, too.
-        expected_types: the JSON types that a right value can have, such as `("integer",)`; empty when they are not known.
-            With `("string",)` the fix command puts the new value into quotes.
-        no_command: why a new value at this path is not the fix, if it is not; no command changes the field then.
-            It is set by itself for a list or object of an expected type: most of what is in it is good.
-        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters, as
-            the values of a typical enum are. If so, and `expected_types` is `("string",)`, the log shows a short
+        path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
+            field.
+        value: The invalid value as JSON. A long value is truncated and is then no longer valid JSON. Empty only if
+            the field is missing or the resource is sensitive.
+        reason: Why the value is invalid.
+        expected: A short description of a valid value, such as `a duration such as 10m`.
+        expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown for a
+            sensitive resource.
+        expected_types: The JSON types that a valid value can have, such as `("integer",)`, or empty if unknown. With
+            `("string",)`, the fix command quotes the new value.
+        no_command: If replacing the value is not the right fix, the reason why. No fix command is then offered for
+            this field. It is set automatically if the value is a non-empty list or object of an expected type,
+            because replacing it would also discard its valid contents.
+        expected_is_plain: Whether every valid string is free of double quotes, backslashes and control characters,
+            as the values of a typical enum are. If so, and `expected_types` is `("string",)`, the log shows a short
             `kubectl patch` command instead of `kubectl edit`.
 
     Raises:
-        TypeError: the path is one string, or has something else than strings and integers in it.
-        ValueError: an expected type is none of JSON's.
+        TypeError: `path` is a single string, or contains something other than strings and integers.
+        ValueError: `expected_types` contains a name that is not a JSON type.
     """
 
     path: Path = field(converter=_path)
@@ -136,7 +143,7 @@ class Problem:
 
     @property
     def path_text(self) -> str:
-        """The path as people write it: `spec.groups[1].tenant`, `spec.limits["example.test/gpu"]`."""
+        """The field path as a string, such as `spec.groups[1].tenant` or `spec.limits["example.test/gpu"]`."""
         return path_text(self.path)
 
     def __str__(self) -> str:
@@ -149,7 +156,7 @@ _PLAIN_NAME = re.compile(r"[A-Za-z_$][A-Za-z0-9_$-]*")
 
 
 def path_text(path: Iterable[str | int | None]) -> str:
-    """The text form of a path; names that are not plain stand in brackets, as JSON, and None is `[*]`."""
+    """Format a field path. A name with special characters is quoted in brackets, and None becomes `[*]`."""
     text = ""
     for part in path:
         if part is None:

@@ -1,4 +1,4 @@
-"""An object that exists and cannot be used: its identity, its problems and their fix."""
+"""`QuarantinedObject`: the identity and the problems of an object that failed validation."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _HIDDEN = "the value is refused (not shown: the resource is sensitive)"
 
 @define(eq=False)
 class Content:
-    """The bytes of an object in one place, so that they can be dropped for every holder of the entry."""
+    """A mutable holder for an object's JSON, so that the quarantine can free it while callers still have the entry."""
 
     raw: bytes | None
 
@@ -38,21 +38,22 @@ def _content(raw: bytes | Content | None) -> Content:
 
 @frozen(repr=False)
 class QuarantinedObject:
-    """An object that exists on the server and cannot be used.
+    """An object that exists on the API server but failed validation, and is therefore kept out of the cache.
 
-    For a sensitive resource only metadata and the paths of the problems are kept; the constructor drops the rest. Annotations
-    are never kept here: they may be large, and kubectl quotes the whole object in one of them; `to_dict()` has them.
+    For a sensitive resource such as Secrets, the constructor discards the object's JSON and the values and reasons
+    of its problems. Annotations are always removed from `metadata`, because they can be large and `kubectl apply`
+    copies the whole object into one. `to_dict()` still returns them.
 
     Attributes:
-        resource: what it is one of.
-        key: `namespace/name`, or `name` when cluster-scoped.
-        uid: `metadata.uid`.
-        resource_version: the version that was checked last.
-        problems: every bad field.
-        first_seen: when the object with this uid was first found bad; aware.
-        last_seen: when it was last seen, bad as before or in a new way; aware.
-        times_seen: how often it was received since then.
-        metadata: labels, finalizers, owner references and dates; no annotations.
+        resource: The resource that the object belongs to.
+        key: `namespace/name`, or `name` if the object is cluster-scoped.
+        uid: The object's UID.
+        resource_version: The `resourceVersion` that was validated last.
+        problems: The invalid fields.
+        first_seen: When the object with this UID was first found invalid, as a timezone-aware datetime.
+        last_seen: When the invalid object was last received, as a timezone-aware datetime.
+        times_seen: How many times the object has been received while invalid.
+        metadata: The labels, finalizers, owner references and timestamps, without the annotations.
     """
 
     resource: Resource
@@ -64,7 +65,7 @@ class QuarantinedObject:
     last_seen: datetime
     times_seen: int
     metadata: ObjectMeta
-    _raw: Content = field(default=None, converter=_content, eq=False)  # init argument `raw`, the bytes
+    _raw: Content = field(default=None, converter=_content, eq=False)  # The constructor's argument is `raw`.
 
     def __attrs_post_init__(self) -> None:
         if self.metadata.annotations:
@@ -75,12 +76,12 @@ class QuarantinedObject:
 
     @property
     def terminating(self) -> bool:
-        """It has a deletion timestamp: it waits for the owners of its finalizers."""
+        """Whether the object has a deletion timestamp, which usually means that it is waiting for its finalizers."""
         return self.metadata.deletion_timestamp is not None
 
     @property
     def termination(self) -> str:
-        """The words for an object that terminates, with the finalizers that are left: they may be another program's."""
+        """A phrase for messages about a terminating object, such as `is terminating`, with its remaining finalizers."""
         names = [excerpt(name, _FINALIZER) for name in self.metadata.finalizers]
         if not names:
             return "is terminating"
@@ -89,36 +90,36 @@ class QuarantinedObject:
 
     @property
     def content(self) -> Content:
-        """The bytes, shared with the quarantine, which may drop them."""
+        """The holder of the object's JSON. The quarantine may empty it to stay within `max_bytes`."""
         return self._raw
 
     @property
     def namespace(self) -> str:
-        """The namespace, empty when cluster-scoped."""
+        """The object's namespace, or an empty string if the object is cluster-scoped."""
         return self.key.rpartition("/")[0]
 
     @property
     def name(self) -> str:
-        """The name without the namespace."""
+        """The object's name, without the namespace."""
         return self.key.rpartition("/")[2]
 
     @property
     def summary(self) -> str:
-        """Every problem in one line: field, value, reason, what is expected."""
+        """The first ten problems in one line, each with its field, value, reason and expected value."""
         shown = [str(problem) for problem in self.problems[:_SHOWN]]
         if len(self.problems) > _SHOWN:
             shown.append(f"and {len(self.problems) - _SHOWN} more")
         return "; ".join(shown)
 
     def to_dict(self) -> dict[str, Any]:
-        """The untouched object, as a fresh tree each call: a controller must still run its finalizer.
+        """Return the whole object as a new dict, for example to run its finalizer.
 
-        Bytes that are not strict JSON (`NaN`, lone surrogates, invalid UTF-8) are read as far as Python's own decoder goes,
-        with U+FFFD for what is not a character.
+        Input that is not strict JSON, such as `NaN` or a lone surrogate, is parsed with Python's more lenient `json`
+        module. Invalid UTF-8 is replaced with U+FFFD.
 
         Raises:
-            ContentNotKeptError: the bytes were dropped to stay within `max_bytes`, or the resource is sensitive.
-            ValueError: nothing can be read of it.
+            ContentNotKeptError: The JSON was discarded to stay within `max_bytes`, or the resource is sensitive.
+            ValueError: The stored bytes cannot be parsed as a JSON object.
         """
         raw = self._raw.raw
         if raw is None:
@@ -128,7 +129,7 @@ class QuarantinedObject:
         except ValueError:
             value = self._tolerantly(raw)
         if not isinstance(value, dict):
-            raise ValueError(f"{self.key} is no JSON object")  # noqa: TRY004 - a fault of the bytes, not of a type
+            raise ValueError(f"{self.key} is no JSON object")  # noqa: TRY004 - the data is wrong, not an argument
         return value
 
     def _tolerantly(self, raw: bytes) -> object:
@@ -138,10 +139,19 @@ class QuarantinedObject:
             raise ValueError(f"{self.key} is not readable as JSON: {error}") from None
 
     def fix_commands(self) -> tuple[str, ...]:
-        """The commands that help once `$VALUE` is set; until then they refuse to run. See `informer.core.fix_commands`."""
+        """Return `kubectl patch` commands for a POSIX shell that replace the invalid values.
+
+        Set the shell variable `VALUE` to the correct value first, or `VALUE1`, `VALUE2` and so on if several fields
+        are invalid. Otherwise a command fails without calling kubectl. Most commands use `sed` to escape or validate
+        the value. For those, the log shows a shorter patch or `kubectl edit` instead.
+
+        Returns:
+            Up to two commands: one for the fields outside `.status`, and one for the fields inside it. Problems that
+            have no path or that set `no_command` are not covered, so the result can be empty.
+        """
         return fix_commands.commands(self)
 
-    def __repr__(self) -> str:  # never a value: an entry must not carry one into a log by way of a repr
+    def __repr__(self) -> str:  # Omits the values, which must not reach a log through a repr.
         state = ", terminating" if self.terminating else ""
         return f"QuarantinedObject({self.resource} {excerpt(self.key)!r}, {len(self.problems)} problems{state})"
 
@@ -152,4 +162,4 @@ def _without_value(problem: Problem) -> Problem:
 
 
 def _any_integer(digits: str) -> int | float:
-    return int(digits) if len(digits) < 4300 else float(digits)  # the longest integer that Python reads
+    return int(digits) if len(digits) < 4300 else float(digits)  # Python limits `int()` to 4,300 digits.

@@ -1,7 +1,7 @@
-"""Label and field selectors, compiled once per text to a plain `matches(...)` function.
+"""Compiles label selectors and field selectors to predicates, which are cached by selector string.
 
-The grammar is the API server's own (apimachinery's `labels.Parse` and `fields.ParseSelector`), so a selector means the same
-to the cache, to the fake server and to the real one.
+The grammar is that of apimachinery's `labels.Parse` and `fields.ParseSelector`, so a selector means the same to the
+cache, the fake API server and a real API server.
 """
 
 from __future__ import annotations
@@ -18,19 +18,20 @@ _TOKEN: Final = re.compile(r"\s*(?:(==|!=|[=!(),<>])|([^\s=!(),<>]+))")
 _NAME: Final = re.compile(r"(?:[A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
 _PREFIX: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
-# Of nodes and pods. They are left out of an object when they are false.
+# Boolean fields of nodes and pods that the API server omits when they are false.
 _BOOLEANS: Final = frozenset({"spec.unschedulable", "spec.hostNetwork"})
 
 
 @lru_cache(maxsize=256)
 def compile_label_selector(text: str, /) -> LabelMatcher:
-    """A function telling whether labels match a label selector; the empty selector matches everything.
+    """Return a predicate that tests a mapping of labels against a label selector.
 
-    Equality (`a=b`, `a==b`, `a!=b`), sets (`a in (x,y)`, `a notin (x)`), existence (`a`, `!a`) and integers (`a>1`, `a<9`),
-    joined by commas. As on the server, `!=` and `notin` also match objects without the label.
+    The selector is a comma-separated list of requirements: equality (`a=b`, `a==b`, `a!=b`), sets (`a in (x,y)`, `a
+    notin (x)`), existence (`a`, `!a`) and integer comparisons (`a>1`, `a<9`). As on the API server, `!=` and `notin`
+    also match objects without the label. An empty selector matches everything.
 
     Raises:
-        ValueError: The text is no label selector; names the text and the place.
+        ValueError: The selector has a syntax error.
     """
     tests = tuple(_Labels(text).requirements())
     if len(tests) == 1:
@@ -40,34 +41,34 @@ def compile_label_selector(text: str, /) -> LabelMatcher:
 
 @lru_cache(maxsize=256)
 def compile_field_selector(text: str, /) -> FieldMatcher:
-    r"""A function telling whether an object's dict matches a field selector; the empty selector matches everything.
+    r"""Return a predicate that tests an object's dict against a field selector.
 
-    `metadata.name=x`, `==` and `!=`, joined by commas; `\,`, `\=` and `\\` stand for the plain character in a value. Any
-    dotted path is accepted, and a missing field counts as the empty string or as false, as on the server. (A real server accepts
-    few paths besides `metadata.name` and `metadata.namespace`.)
+    The selector is a comma-separated list of terms with `=`, `==` or `!=`. In a value, `\,`, `\=` and `\\` are escapes.
+    A missing field counts as an empty string or false, as on the API server. Any dotted path is accepted, although a
+    real API server supports few besides `metadata.name` and `metadata.namespace`. An empty selector matches everything.
 
     Raises:
-        ValueError: The text is no field selector; names the text and the term.
+        ValueError: The selector has a syntax error.
     """
     tests = tuple(_field_test(text, term) for term in field_terms(text))
     return lambda obj: all(test(obj) for test in tests)
 
 
 def name_selector(name: str) -> str:
-    """Return the field selector for one name. That of a role may contain commas and equals signs."""
+    """Return the field selector for one name, escaping the commas and equals signs that RBAC names may contain."""
     return "metadata.name=" + re.sub(r"[\\,=]", r"\\\g<0>", name)
 
 
 def field_terms(text: str) -> list[str]:
-    """Split a field selector at its commas."""
+    """Split a field selector at its unescaped commas."""
     return re.findall(r"(?:\\.|[^,\\]|\\\Z)+", text, re.DOTALL)
 
 
 def require_selector(name: str, value: object) -> str:
-    """Return a selector that was passed; refuse what is no text, with the text that is meant.
+    """Return `value` if it is a string. `name` is the argument's name for the error.
 
     Raises:
-        TypeError: such as for a dict of labels.
+        TypeError: It is not a string. For a dict of labels, the message shows the equivalent selector.
     """
     if isinstance(value, str):
         return value
@@ -78,7 +79,7 @@ def require_selector(name: str, value: object) -> str:
 
 
 class _Labels:
-    """A parser of one label selector: one token of lookahead."""
+    """A recursive descent parser for one label selector, with one token of lookahead."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -140,7 +141,7 @@ class _Labels:
         return matches
 
     def key(self) -> str:
-        # "in" and "notin" are words only where an operator stands.
+        # "in" and "notin" are keywords only in the position of an operator, so they are valid label keys.
         key = self.tokens.pop(0)
         prefix, slash, name = key.rpartition("/")
         if (

@@ -1,7 +1,7 @@
-"""Starts tasks in a later turn of the loop, whichever task factory the program has set.
+"""Creates tasks that start in a later iteration of the event loop, whatever task factory the application has set.
 
-With `asyncio.eager_task_factory` a task would run inside the call that creates it: before its creator has stored it, and with it
-a user's handler or reconcile function, in the middle of our own bookkeeping.
+With `asyncio.eager_task_factory`, a task starts running inside the call that creates it. A user's handler or
+reconcile function could then run before the library has stored the task or finished updating its own state.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ T = TypeVar("T")
 
 
 def create_task(coroutine: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]:
-    """As `asyncio.create_task`, but the coroutine never begins before this has returned."""
+    """Create a task like `asyncio.create_task`, but never start the coroutine before this function returns."""
     return _start_later(partial(asyncio.create_task, name=name), coroutine)
 
 
 class TaskGroup(asyncio.TaskGroup):
-    """A group whose tasks begin as those of `create_task`."""
+    """An `asyncio.TaskGroup` whose tasks never start eagerly."""
 
     def create_task(self, coro: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:  # type: ignore[override, unused-ignore]
         """Create a task in this group."""
@@ -32,7 +32,7 @@ def _start_later(
 ) -> asyncio.Task[T]:
     if asyncio.get_running_loop().get_task_factory() is None:
         return create(coroutine)
-    # The program's factory still makes the task, since error trackers and tracers install theirs to see each one.
+    # Do not bypass the application's task factory, because error trackers and tracers install one to see every task.
     creating = True
 
     async def run() -> T:
@@ -48,5 +48,6 @@ def _start_later(
         coroutine.close()
         raise
     creating = False
-    task.add_done_callback(lambda _: coroutine.close())  # it may be cancelled before it begins
+    # Avoid a "never awaited" warning if the task is cancelled before it starts.
+    task.add_done_callback(lambda _: coroutine.close())
     return task

@@ -3,4 +3,4 @@
 from typing import Final
 
 EARLY: Final = 1e-3
-"""Seconds by which a timer may fire before its time: uvloop rounds to milliseconds. Anything due that soon is due now."""
+"""How many seconds early a timer may fire, as uvloop rounds to milliseconds. Treat anything due that soon as due."""

@@ -1,13 +1,13 @@
-"""The order of resource versions."""
+"""Compares `resourceVersion` strings."""
 
 from __future__ import annotations
 
 
 def is_older(one: str, other: str) -> bool:
-    """True when both are decimals, and the first is lower."""
+    """Return whether both resource versions are decimal numbers and `one` is lower than `other`."""
     return is_decimal(one) and is_decimal(other) and (len(one), one) < (len(other), other)
 
 
 def is_decimal(version: str) -> bool:
-    """True for a version that may be ordered: a decimal without leading zeros (Kubernetes 1.35 made that official)."""
+    """Return whether a resource version is a decimal without leading zeros, which Kubernetes 1.35 defines as ordered."""
     return version.isascii() and version.isdigit() and version[0] != "0" and len(version) <= 1000

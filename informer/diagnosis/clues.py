@@ -1,4 +1,4 @@
-"""The facts that a decoder's error gives away about the object that it could not read."""
+"""`Clues`: what a decoding error reveals about the object that caused it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from informer.codec.fields import Steps
 from informer.core.problems import excerpt, path_text
 
 TEXT_FAULTS = frozenset({"duration", "quantity", "timestamp", "base64", "enum"})
-"""Faults of what a string says. With the others, the JSON type is wrong or the field itself."""
+"""The faults that concern the contents of a string. The others concern a value's JSON type or a field's presence."""
 
 _FOUND = {"array": "a list", "object": "an object", "null": "null", "": "a value"}
 _WANTED = {
@@ -35,24 +35,25 @@ _WANTED = {
 
 @frozen
 class Clues:
-    """One error. Whatever it does not tell is empty.
+    """The information in one decoding error. An attribute is empty if the error does not provide it.
 
     Attributes:
-        fault: the kind of `--check` that the value fails; empty when only the program knows the rule.
-        found: the value's JSON type: `string`, `number`, `boolean`, `array`, `object` or `null`.
-        value: the text of a string, or the JSON of a number or boolean.
-        partial: `value` is only a piece of it.
-        trail: names on the way to the field. Go leaves out list indexes and map keys, and adds embedded structs.
-        complete: the trail leaves out nothing, and has None for each list index.
-        words: all that an enum accepts.
-        kind: of the object, or its plural.
-        version: of that kind.
-        group: of that kind.
-        controller: the kind that the controller serves, which may have read another one.
-        struct: the name of the type that has the field.
-        wanted: the name of the field's type, if that is the program's own.
-        near: a few bytes of the object before and after the place at which jsoniter has stopped.
-        guess: a name for each struct in jsoniter's error, of which the trail has the only certain one.
+        fault: The kind of `--check` that the value fails. Empty if the rule is specific to the controller.
+        found: The value's JSON type: `string`, `number`, `boolean`, `array`, `object` or `null`.
+        value: The contents of a string, or the JSON of a number or boolean.
+        partial: Whether `value` is only a substring of the real value.
+        trail: The field path as the decoder printed it. Go omits list indexes and map keys, and adds the names of
+            embedded structs.
+        complete: Whether `trail` omits nothing. It then has None for each list index.
+        words: The allowed values of an enum.
+        kind: The object's kind, or its plural.
+        version: The API version of that kind.
+        group: The API group of that kind.
+        controller: The kind that the controller was working on. The error may be about another kind that it reads.
+        struct: The name of the Go, Java or Rust type that contains the field.
+        wanted: The name of the field's type, if the controller defines that type itself.
+        near: The few bytes of the object before and after the position at which jsoniter failed.
+        guess: One field name per struct in a jsoniter error. Only the last is reliable, and is also in `trail`.
         mentions: For each record that has this error without a kind, the words that may name a resource.
     """
 
@@ -69,28 +70,29 @@ class Clues:
     controller: str = field(default="", eq=False)
     struct: str = field(default="", eq=False)
     wanted: str = field(default="", eq=False)
-    near: tuple[str, str] | None = field(default=None, eq=False)  # it may have the resource version in it
+    # Not compared, because it may include the resourceVersion and so differ between repeats of one error.
+    near: tuple[str, str] | None = field(default=None, eq=False)
     guess: Steps = field(default=(), eq=False)
     mentions: tuple[frozenset[str], ...] = field(default=(), eq=False)
 
     @property
     def exact_value(self) -> bool:
-        """The whole value is known."""
+        """Whether the error contains the whole value."""
         return self.value is not None and not self.partial
 
     @property
     def types(self) -> frozenset[str]:
-        """The JSON types that the value can have; empty for any. A type's own decoder may take a number for its digits."""
+        """The JSON types that the value can have, or empty for any. A custom decoder may read a number as a string."""
         digits = self.fault in {"duration", "timestamp"}
         return frozenset({self.found, "number"} if digits else {self.found} - {""})
 
     @property
     def of_text(self) -> bool:
-        """A string is refused for what it says, and another string would be right."""
+        """Whether the error is about the contents of a string, so that a different string would be valid."""
         return self.fault in TEXT_FAULTS or (not self.fault and self.found == "string" and not self.wanted)
 
     def covers(self, other: Clues) -> bool:
-        """True when the other is this error again, perhaps cut short or without its kind."""
+        """Return whether `other` is the same error, possibly truncated or without its kind."""
         value = other.value in {None, self.value} or (other.partial and str(other.value) in (self.value or ""))
         return (
             value
@@ -105,7 +107,7 @@ class Clues:
         )
 
     def understood(self) -> Mapping[str, Any]:
-        """The four clues in printable words; None for those that the error does not give."""
+        """Return the kind, fault, value and trail as printable strings, with None for those that are unknown."""
         value = json.dumps(self.value) if self.found == "string" else self.value
         return {
             "kind": excerpt(self.kind or self.controller) or None,

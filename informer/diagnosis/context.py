@@ -1,7 +1,8 @@
-"""Reads the kind and the trail of fields from the text around an error.
+"""Extracts the kind and the field path from the text that surrounds a decoding error.
 
-A text that was joined from several lines may hold a neighbour's line, whose kind must not count. Nothing shows for sure whether a
-line was wrapped or has ended. So in such a text, a kind counts only if the words or quotes between tie it to the error.
+A record may have been joined from several lines, and a wrapped line cannot be reliably told from two separate ones.
+The text may therefore include an unrelated line that names another kind. In joined text, a kind only counts if the
+words or quotes between it and the error show that they belong together.
 """
 
 from __future__ import annotations
@@ -15,14 +16,15 @@ from informer.diagnosis import mentions
 from informer.diagnosis.clues import Clues
 from informer.diagnosis.names import dotted
 
-_REACH = 2000  # characters before the error in which its trail can stand
+_REACH = 2000  # How many characters before the error are searched for its field path.
 _TOP = {"spec", "status", "metadata"}
 _NO_KINDS = {"Unstructured", "PartialObjectMetadata", "CustomResource", "GenericKubernetesResource"}
 _VERSION = r"v[0-9]{1,3}(?:(?:alpha|beta)[0-9]{1,3})?"
-_KIND = r"(?P<kind>\w{1,63}?)(?=ended\s?with|failed:|\W|$)"  # the space may be lost where a line was wrapped
+# The space after the kind may have been lost where a line was wrapped.
+_KIND = r"(?P<kind>\w{1,63}?)(?=ended\s?with|failed:|\W|$)"
 _GO_TYPE = rf"\*(?:(?P<version>{_VERSION})|\w{{1,63}})\.(?=[A-Z]){_KIND}"
 
-# A kind in the error's own sentence.
+# Patterns for a kind in the error message itself, such as `failed to list *v1.Pod`.
 _CLAUSES = [
     re.compile(pattern)
     for pattern in (
@@ -34,12 +36,13 @@ _CLAUSES = [
         rf'in\s?version\s?\\*"(?P<version>{_VERSION})\\*"\s?cannot\s?be\s?handled\s?as\s?a\s?{_KIND}',
     )
 ]
-# What client-go and its like write between such a kind and the decoder's words. It is matched without white space.
+# The text that client-go and similar libraries put between the kind and the decoder's error, with whitespace removed.
 _CONNECTION = re.compile(
     r'(?:[:("\\]|json|proto|syntaxerror|\(?line[0-9:]{1,20}\)|endedwith|failed|anerrorontheserver|err(?:or)?=?'
     r"|unabletodecode(?:aneventfromthewatchstream|watchevent)|strictdecodingerror)++"
 )
-# A kind in another field of a structured record.
+# Patterns for a kind in another field of a structured log record. Unlike `mentions`, they also recognize a kind that
+# the cluster lacks, which reveals that the log comes from another cluster.
 _FIELDS = [
     re.compile(pattern)
     for pattern in (
@@ -52,14 +55,16 @@ _CONTROLLER = re.compile(r"(?:controllerKind|reconciler\s?kind)\W{1,8}(\w{1,63})
 _OPEN_FIELD = re.compile(r'(?:\w=|"\s?:\s?)"(?:[^"\\]|\\.)*+$|\w=\[[^\]]*+$|\berr(?:or)?=$')
 _ERROR_FIELD = re.compile(r'\berr(?:or)?(?:=|\\*":)')
 
-# `v1.Pool.Spec: v1.PoolSpec.Size:`, or before 2018 `v1.Pool: Spec: v1.PoolSpec: Size:`.
+# The start of jsoniter's field path: `v1.Pool.Spec: v1.PoolSpec.Size:`, or before 2018 `v1.Pool: Spec: v1.PoolSpec:
+# Size:`.
 _JSONITER_START = re.compile(r"\b\w{1,63}\.[A-Z]\w{0,99}(?:\.[A-Z]\w{0,99}:|:\s?(?:Items|Spec|Status):)")
 _JSONITER_STEPS = re.compile(r"(?:(?:decode\s)?[^\s:]++:\s*+)*+\S*+")
 _JSONITER_KIND = re.compile(
     rf"(?P<version>{_VERSION})\.(?P<kind>[A-Z]\w{{0,62}}?)(?:List)?(?:\.|:\s?)(?:Items|Spec|Status|\w{{4,6}}Meta):"
 )
 _GO_FIELD = r"(?!Read[A-Z])[A-Z]\w{0,99}"
-# In each struct jsoniter first lists the fields that it has tried after the error, and then the right one.
+# For each struct, jsoniter lists the fields that it tried after the error, and the failing field last. This matches
+# only that last name.
 _JSONITER_NAME = re.compile(rf"(?:\.[A-Z]\w{{0,99}}\.|:\s{{0,9}})({_GO_FIELD})(?=:)(?!:\s{{0,9}}{_GO_FIELD}:)")
 _JSONITER_NEAR = re.compile(r"#10 byte of \.\.\.\|([^\n]{10})([^\n]{1,10}?)\|\.\.\.")
 
@@ -71,17 +76,18 @@ _LINK = re.compile(
 
 
 def with_context(clues: Clues, text: str, start: int, *, joined: bool) -> Clues:
-    """The clues of an error that begins at `start`, with the kind and the trail that the text around it names.
+    """Return the clues, completed with the kind and the field path from the text around the error.
 
     Args:
-        clues: from the error's own words.
-        text: the record.
-        start: of the error in it.
-        joined: the text was several lines.
+        clues: The clues from the error message itself.
+        text: The log record.
+        start: The offset of the error in the record.
+        joined: Whether the record was joined from several lines.
     """
     before = text[max(0, start - _REACH) : start]
     field = _OPEN_FIELD.search(before)
-    own = (field.start() if field else len(before)) if joined else 0  # from here on it is surely the error's line
+    # From this offset on, the text certainly belongs to the same log entry as the error.
+    own = (field.start() if field else len(before)) if joined else 0
     steps = "" if clues.trail else _jsoniter_steps(before, own)
     if steps:
         names = tuple(_JSONITER_NAME.findall(steps))
@@ -110,7 +116,10 @@ def with_context(clues: Clues, text: str, start: int, *, joined: bool) -> Clues:
 
 
 def with_chain(clues: Clues, text: str, start: int) -> Clues:
-    """Adds Jackson's `Kafka["spec"]->KafkaSpec["brokers"]->java.util.ArrayList[0]`, which may begin with a list or an event."""
+    """Add the kind and the field path from Jackson's reference chain, such as `Kafka["spec"]->KafkaSpec["brokers"]`.
+
+    Leading links for the enclosing list or watch event are skipped.
+    """
     if not (chain := _CHAIN.search(text, start)):
         return clues
     text = text[chain.end() : chain.end() + 10 * _REACH]
@@ -136,13 +145,13 @@ def _clauses(text: str) -> Sequence[re.Match[str]]:
 
 
 def _connects(clause: re.Match[str], before: str, steps: str) -> bool:
-    """True when the text between a kind and an error makes one sentence of them."""
+    """Return whether the text between a kind and an error shows that they are part of the same message."""
     if re.match(rf"\w+\.{re.escape(clause['kind'])}(?:List)?[.:]", steps):
         before = before.removesuffix(steps)
     return bool(_CONNECTION.fullmatch("".join(before[clause.end() :].split())))
 
 
 def _jsoniter_steps(before: str, own: int) -> str:
-    """The types and fields that jsoniter has written in front of the error."""
+    """Return the chain of types and fields that jsoniter printed before the error, or an empty string."""
     starts = (one.start() for one in _JSONITER_START.finditer(before))
     return next((before[start:] for start in starts if start >= own or _JSONITER_STEPS.fullmatch(before, start)), "")

@@ -1,4 +1,4 @@
-"""What the name of a field and its schema suggest about its type, by the habits of Kubernetes' APIs."""
+"""Infers a field's likely type from its name and its schema, based on common conventions of Kubernetes APIs."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ _SHARED_PARTS = re.compile(r"(?i:template|containers|affinity|volumes|resources|
 
 
 def _last_two(path: Names) -> tuple[str, str]:
-    """The name of the field, and that of the map or struct that holds the value."""
+    """Return the last field name of a path, and the name of the map, list or struct that contains the value."""
     names = ["", "", *(step for step in path if isinstance(step, str))]
     return names[-1], names[-2] if isinstance(path[-1], str) else names[-1]
 
 
 def name_suggests(fault: str, path: Names) -> bool:
-    """True when fields of this name mostly have the type that the decoder wants."""
+    """Return whether fields with this name usually have the type that the decoder expected."""
     name, holder = _last_two(path)
     if fault == "string":
         return holder in _STRING_MAPS
@@ -48,7 +48,7 @@ def name_suggests(fault: str, path: Names) -> bool:
 
 
 def name_shows(fault: str, path: Names) -> bool:
-    """True for a field that has the wanted type in Kubernetes' own structs, which other APIs embed."""
+    """Return whether the field has the expected type in Kubernetes' own structs, which custom resources often embed."""
     name, holder = _last_two(path)
     if fault == "quantity":
         return holder in {"limits", "requests"} and "resources" in path[-3:-1]
@@ -56,31 +56,34 @@ def name_shows(fault: str, path: Names) -> bool:
 
 
 def may_be_text_or_number(path: Names, value: bytes) -> bool:
-    """True for a value such as `port: http` or `cpu: 1`, in a field that often takes both a string and a number."""
+    """Return whether a value such as `port: http` or `cpu: 1` is in a field that often accepts strings and numbers."""
     if _INTS_OR_STRINGS.search(_last_two(path)[0]):
         return bool(re.fullmatch(rb'[0-9]+|"(?![0-9]+").*', value))
     return name_suggests("quantity", path) and bool(re.match(rb'"?[0-9]', value))
 
 
 def is_shared(trail: Names) -> bool:
-    """True for a trail such as `spec.template.spec.containers.env`, which many kinds have."""
+    """Return whether many kinds have this field path, as with `spec.template.spec.containers.env`."""
     return bool(_SHARED_PARTS.search(str(trail[1])))
 
 
 def is_any_field(steps: Names) -> bool:
-    """True for a path that begins with `spec[*]` or `status[*]`. These are structs, whose fields have different types."""
+    """Return whether a path starts with `spec[*]` or `status[*]`, and so covers unrelated fields of different types."""
     return tuple(steps[:2]) in {("spec", None), ("status", None)}
 
 
 def shows_the_type(fault: str, path: Names, value: bytes) -> bool:
-    """False for a right value that is right by chance: `0` is a duration, and Java's heap of `512m` a quantity."""
+    """Return whether a valid value is evidence of the field's type.
+
+    Some values are valid by coincidence: `0` is a duration, and a Java heap size of `512m` is a quantity.
+    """
     units = rb"[KMGTPE]i|m" if _last_two(path)[0].lower().endswith("cpu") else rb"[KMGTPE]i"
     telling = {"duration": rb'".*[smh]"', "quantity": rb'"[0-9.]+(?:%b)"' % units, "base64": rb'"[^"]{16}.*'}
     return bool(re.fullmatch(telling.get(fault, b".*"), value, re.DOTALL))
 
 
 def schema_suggests(fault: str, schema: Schema) -> bool:
-    """True when a schema describes a field as a duration, a quantity, a timestamp or base64, whichever the fault is."""
+    """Return whether a schema describes the field as the duration, quantity, timestamp or base64 that `fault` names."""
     return fault in _NAMES and bool(
         schema.get("format", "") == _FORMATS.get(fault)
         or fault in str(schema.get("description", "")).lower()
@@ -90,16 +93,19 @@ def schema_suggests(fault: str, schema: Schema) -> bool:
 
 
 def names_the_parser(fault: str, schema: Schema) -> bool:
-    """True when a field's description names Go's type or the standard. `format: duration` does not: it allows `1w`."""
+    """Return whether a field's description names the Go type or the standard that parses it.
+
+    `format: duration` is not enough, because that format allows `1w` and Go does not.
+    """
     return fault in _DESCRIPTIONS and bool(re.search(_DESCRIPTIONS[fault], str(schema.get("description", ""))))
 
 
 def has_own_units(schema: Schema) -> bool:
-    """True when a field's description speaks of units that Go's durations lack."""
+    """Return whether a field's description mentions units that Go durations lack, such as days or weeks."""
     return bool(_OWN_UNITS.search(str(schema.get("description", ""))))
 
 
 def is_type_of(type_name: str, field: str) -> bool:
-    """True when a type may be named after a field, as `EnvVar` after `env` and `ContainerPort` after `ports`."""
-    stem = re.sub(r"(?:ies|y|s)$", "", field.lower()).removesuffix("data")  # ObjectMeta
+    """Return whether a type seems to be named after a field, like `EnvVar` for `env` or `ContainerPort` for `ports`."""
+    stem = re.sub(r"(?:ies|y|s)$", "", field.lower()).removesuffix("data")  # So that `metadata` matches `ObjectMeta`.
     return len(stem) > 2 and stem in type_name.rpartition(".")[2].lower()

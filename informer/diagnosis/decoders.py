@@ -1,6 +1,7 @@
-"""Reads the errors of Go's decoders, Jackson and serde: one row of `ROWS` for each kind of error.
+"""Recognizes the errors of Go's decoders, Jackson and serde. `ROWS` has one entry for each type of error.
 
-The text is only ever the subject of a pattern. Each repetition has a limit, so a hostile line costs linear time.
+Log text is only matched against patterns and never becomes part of one. Every repetition in a pattern is bounded, so
+even a malicious line takes linear time.
 """
 
 from __future__ import annotations
@@ -18,14 +19,14 @@ from informer.checks.value_types import RANGES
 from informer.diagnosis import context, names
 from informer.diagnosis.clues import Clues
 
-_LAYERS = 4  # klog inside JSON inside a container runtime's JSON has three
+_LAYERS = 4  # Levels of quoting to try. klog inside JSON inside a container runtime's JSON has three.
 _ESCAPE = re.compile(
     r"(?P<json>(?:\\u[0-9a-fA-F]{4})+)|(?P<octets>(?:\\x[0-9a-f]{2})+)"
     r"""|\\(?:U|u\{)(?P<code>(?<=U)[0-9a-fA-F]{8}|(?<=\{)[0-9a-fA-F]{1,6}\})|\\(?P<letter>[nrt"'/\\])"""
 )
-_END = re.compile(r'[",)\]\\]| ?\(|\s*$')  # of an error whose last word has no quotes
+_END = re.compile(r'[",)\]\\]| ?\(|\s*$')  # What may follow an error whose last word is unquoted.
 
-# A value in quotes, whose end may be cut off. Go before 1.15 wrote some without quotes.
+# A quoted value, whose end may be truncated. Before 1.15, Go printed some values without quotes.
 _QUOTED = r'"(?P<value>(?:[^"\\\n]|\\.){0,500})(?P<end>")?'
 _VALUE = rf'(?:{_QUOTED}|(?P<bare>[^\s"\\,)\[\]]{{1,100}}))?'
 _NAME = r"(?P<name>[^\"'`\\\n]{1,300})"
@@ -33,12 +34,13 @@ _JAVA = r"(?:instance of|value of type) `?(?P<java>[\w.$\[;]{1,300}?(?:<[^`\n]{0
 
 
 class Row(NamedTuple):
-    """A kind of error.
+    """One type of decoding error.
 
     Attributes:
-        keyword: a part of every such error.
-        pattern: its groups are read by `_clues`. A space stands for any white space, since a line may be wrapped there.
-        given: the clues that follow from the kind of error alone.
+        keyword: A substring of every such error, used as a fast prefilter.
+        pattern: A regular expression whose named groups `_clues` interprets. A space matches any whitespace or none,
+            because the line may have been wrapped there.
+        given: The clues that follow from the type of error alone.
     """
 
     keyword: str
@@ -50,7 +52,7 @@ _DURATION, _TIMESTAMP, _ENUM = (Clues(fault, "string") for fault in ("duration",
 _TEXT = Clues(found="string")
 
 _GO: Sequence[Row] = (
-    # Go: what a type makes of a string.
+    # Go: types that parse a string.
     Row("time: unknown unit", rf'time: unknown unit "?(?P<piece>[^\s"\\]{{1,50}})?"?(?: in duration {_VALUE})?', _DURATION),
     Row("time: missing unit", rf"time: missing unit(?: in duration {_VALUE})?", _DURATION),
     Row("time: invalid duration", rf"time: invalid duration {_VALUE}", _DURATION),
@@ -118,7 +120,7 @@ _SERDE: Sequence[Row] = (
 ROWS = (*_GO, *_JACKSON, *_SERDE)
 
 PATTERNS = [(row, re.compile(re.sub(r"(?<!\\w) (?!-\])", r"\\s{0,40}", row.pattern))) for row in ROWS]
-# These two words also stand in the middle of other errors.
+# These two keywords also occur inside other errors, so the log reader looks for longer forms of them.
 _NARROWER = {"invalid": ("invalidtype:", "invalidvalue:"), "deserialize": ("deserializeinstance", "deserializevalue")}
 
 
@@ -127,7 +129,7 @@ def _keywords(rows: Sequence[Row]) -> frozenset[str]:
 
 
 KEYWORDS, JACKSON_KEYWORDS = _keywords(ROWS), _keywords(_JACKSON)
-"""Without white space. A text with none of them has no error of those rows."""
+"""The keywords with whitespace removed. Text that contains none of them cannot match any of the rows."""
 
 _FOUND: Mapping[str, str] = {
     **dict.fromkeys(("string", "String", "VALUE_STRING", '"'), "string"),
@@ -141,14 +143,14 @@ _FOUND: Mapping[str, str] = {
 
 
 def read(record: str) -> Clues | None:
-    """The error in one record of a log, however it is quoted and wrapped; None when there is none that is known."""
+    """Return the clues in one log record, however it is quoted or wrapped, or None if it has no known error."""
     lines = [line for line in re.split(r"\r*\n", record) if line.strip()]
     readings = [[*_layers(text, joined=len(lines) > 1)] for text in _unwrapped(lines)]
     best = [max(layers, key=_knowledge) for layers in readings if layers]
     best = [clues for clues in best if not any(_runs_on(clues, other, lines) for other in best)]
     if not best:
         return None
-    # The kind may be plain at another layer than the value, or only in the line that has the decoder's words.
+    # The kind may only be recognizable at another level of quoting than the value, or in the error's line on its own.
     alone = (_layers(line, joined=False) for line in lines if len(lines) > 1)
     clues = max(best, key=_knowledge)
     words: set[str] = set()
@@ -161,7 +163,10 @@ def read(record: str) -> Clues | None:
 
 
 def _unwrapped(lines: Sequence[str]) -> Iterable[str]:
-    """The lines as one, the likeliest way first: a terminal cuts full lines anywhere, an editor breaks them at spaces."""
+    """Return the possible ways to join wrapped lines, the most likely first.
+
+    A terminal breaks a full line at any character, whereas an editor breaks it at a space.
+    """
     width = max(map(len, lines), default=0)
     bare = [line.strip() for line in lines]
     by_width = [line if len(last) == width else f" {line.lstrip()}" for last, line in pairwise(lines)]
@@ -169,7 +174,7 @@ def _unwrapped(lines: Sequence[str]) -> Iterable[str]:
 
 
 def _runs_on(clues: Clues, shorter: Clues, lines: Sequence[str]) -> bool:
-    """True when an error's last word has been joined with the beginning of another line of the log."""
+    """Return whether joining lines has glued the start of an unrelated line to the last word of the error."""
     if _knowledge(clues) > _knowledge(shorter):
         return False
     for word, start in ((clues.value, shorter.value), (clues.wanted, shorter.wanted)):
@@ -180,7 +185,7 @@ def _runs_on(clues: Clues, shorter: Clues, lines: Sequence[str]) -> bool:
 
 
 def _layers(text: str, *, joined: bool) -> Iterator[Clues]:
-    """The error in a text as it is, and after each layer of quoting is taken off."""
+    """Yield the clues found in the text as it is, and again after removing each level of escaping."""
     for _ in range(_LAYERS):
         if clues := _first_error(text, joined=joined):
             yield clues
@@ -222,9 +227,10 @@ def _clues(given: Clues, groups: Mapping[str, str]) -> Clues:
             given = evolve(given, **_GROUPS[name](part))
     if "value" in groups:
         given = evolve(given, found="string", value=_unescaped(groups["value"]), partial="end" not in groups)
-    if groups.get("stop") == "-":  # a signed type has read the sign before
+    if groups.get("stop") == "-":  # jsoniter stopped at a minus sign, so the type is unsigned.
         given = evolve(given, fault=f"uint{groups['bits']}")
-    if given.found == given.fault == "string":  # of Java's types, a string is all that is known
+    # The JSON type is right, so the controller rejects the string's contents.
+    if given.found == given.fault == "string":
         given = evolve(given, fault="")
     return given
 
@@ -235,7 +241,7 @@ def _literal(text: str) -> dict[str, Any]:
 
 
 def _wanted(fault: str, name: str) -> dict[str, Any]:
-    """A type of the program's own is no fault that has a name, but may have the name of its field."""
+    """Return the fault for a standard type. For a custom type, keep its name, which may resemble the field's name."""
     return {"fault": fault} if fault else {"wanted": name}
 
 
@@ -243,7 +249,8 @@ def _words(text: str) -> dict[str, Any]:
     return {"words": tuple(re.findall(r"`([^`]*)`", text) or [word.strip() for word in text.split(",")])}
 
 
-# What each group of a pattern tells, from the least to the most certain where two tell the same.
+# Converts each named group of a pattern to attributes of `Clues`. If two groups set the same attribute, the one that
+# comes later in the pattern wins.
 _GROUPS: Mapping[str, Callable[[str], dict[str, Any]]] = {
     "found": lambda text: {"found": _FOUND.get("".join(text.split()), "")},
     "opening": lambda text: {"found": _FOUND.get(text, "")},

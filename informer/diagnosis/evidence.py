@@ -1,11 +1,14 @@
-"""Decides whether the values at a place are bad, possible or good.
+"""Decides whether the values in a suspect field are invalid, possibly invalid or valid.
 
-Go says little, so a good value may fit an error as well as the bad one. A value is bad only if two questions have a sure answer.
+Go's errors say little, so a valid value may match an error as well as the invalid one does. A value is reported as
+invalid only if both of these questions have a certain answer:
 
-1. If the error is about this resource, is it about this field? A whole trail says so. Other signs give a point each, and two are needed.
-2. Is the error about this resource? The line or the user says so. Otherwise the object must show it by more than likeness.
+1. If the error is about this resource, is it about this field (`_Case.verdict`)? A complete field path settles that.
+   Otherwise each other sign is worth a point, and two points are required.
+2. Is the error about this resource (`Evidence._is_this_kind`)? The log or the user can settle that. Otherwise the
+   object needs stronger evidence than a matching value.
 
-A place is judged without regard to the others, or the next best would be accused once the bad one is fixed.
+Each field is judged independently. If fields were ranked, the runner-up would be blamed once the real one is fixed.
 """
 
 from __future__ import annotations
@@ -38,26 +41,26 @@ from informer.diagnosis.suspects import (
 )
 
 _SURE = 2
-_LONG_TRAIL = 4  # so many names are not those of another kind by chance
+_LONG_TRAIL = 4  # A field path of this length is unlikely to match another kind by coincidence.
 _INSTANT = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}.[0-9]{2}:(?!00:00)[0-9]{2}:[0-9]{2}.*")
 
 
 class About(Enum):
-    """How the kind in an error agrees with a resource."""
+    """How well the kind in an error matches a resource."""
 
-    THIS_KIND = auto()  # the line or the user names it
-    THIS_NAME = auto()  # several projects have a kind of that name, or the version is another
+    THIS_KIND = auto()  # The log or the user names this resource.
+    THIS_NAME = auto()  # The name matches, but several API groups have it or the version differs.
     ANY_KIND = auto()
     ANOTHER_KIND = auto()
 
 
 @frozen
 class Evidence:
-    """Everything that speaks for or against the values that fit one error.
+    """The evidence for and against the values that match one error in one resource.
 
     Attributes:
-        suspects: the error and the schema.
-        sample: some objects of the resource.
+        suspects: The error's clues and the resource's schema.
+        sample: The JSON of a sample of the resource's objects.
     """
 
     suspects: Suspects
@@ -66,7 +69,7 @@ class Evidence:
     sample: Sequence[bytes]
 
     def judge(self, place: SuspectField, examples: Sequence[bytes], values: Collection[bytes]) -> Finding:
-        """The finding for a place, given some of the objects that have a suspect there, and those values."""
+        """Return the finding for a field, given some objects that have a suspect value there, and those values."""
         clues, schema = self.suspects.clues, schema_of(self.suspects.schema, place.steps)
         if clues.fault == "required":
             option = _option("required", place.steps)
@@ -84,7 +87,7 @@ class Evidence:
         return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types)
 
     def _is_this_kind(self, case: _Case) -> bool:
-        """True when the error is about this resource, or the value is wrong by its own CRD whoever has logged the error."""
+        """Return whether the error is about this resource, or the value violates its own CRD in any case."""
         clues, place = case.clues, case.place
         if self.about in {About.THIS_KIND, About.ANOTHER_KIND}:
             return self.about is About.THIS_KIND
@@ -94,13 +97,14 @@ class Evidence:
         whole_trail = from_top and place.stance is not Stance.ASKS and case.peers_agree()
         if self.about is About.THIS_NAME:
             return case.quoted or whole_trail
-        # A lenient program takes a number for a string in a pod's template, but no list for an object.
+        # Many kinds have a pod template, and a lenient controller may accept a number for a string in it. No controller
+        # accepts a list for an object.
         shape = not {clues.found, clues.fault}.isdisjoint({"array", "object"})
         long_trail = whole_trail and len(clues.trail) >= _LONG_TRAIL
         return long_trail and (shape or not (conventions.is_shared(clues.trail) or case.may_be_either()))
 
     def _skips_a_struct(self, place: SuspectField, examples: Sequence[bytes]) -> bool:
-        """True when the path has a name that the trail lacks, and that is no key of a map."""
+        """Return whether the path has a segment that the error's path lacks and that is not a map key or list index."""
         if place.trail is not Trail.LOOSE or place.stance is Stance.REFUSES or self.suspects.clues.guess:
             return False
         way = place.steps if conventions.is_any_field(place.steps) else place.steps[:-1]
@@ -108,14 +112,14 @@ class Evidence:
         return not all(self._is_collection(place.steps[:n], examples) for n in keys)
 
     def _is_collection(self, steps: Steps, examples: Sequence[bytes]) -> bool:
-        """True for a list or a map, whose keys Go leaves out of a trail; false for what looks like a struct."""
+        """Return whether a field looks like a list or a map, whose keys Go omits from errors, and not like a struct."""
         if schema_of(self.suspects.schema, (*steps, None)):
             return True
         types = {type_of(found.raw) for raw in examples for found in values_at(raw, (*steps, None))}
         return len(steps) > 1 and len(types - {"null"}) == 1
 
     def _is_quoted(self, objects: Iterable[bytes], values: Iterable[bytes]) -> bool:
-        """True when jsoniter's excerpt is from one of the objects, and it has stopped in one of the values."""
+        """Return whether the excerpt in a jsoniter error occurs in one of the objects and points at one of the values."""
         if self.suspects.clues.near is None:
             return False
         before, after = (part.encode(errors="replace") for part in self.suspects.clues.near)
@@ -128,7 +132,11 @@ class Evidence:
         )
 
     def _of_missing(self, place: SuspectField) -> Verdict:
-        """A field that the schema does not require can only be missed where most objects have it."""
+        """Return the verdict on a missing field.
+
+        Without support from the schema or a complete path, the field is only a candidate if at least half of the
+        objects have it.
+        """
         if place.stance is Stance.REFUSES:
             return Verdict.KIND_IN_DOUBT if self.about is About.ANOTHER_KIND else Verdict.BAD
         if place.trail is Trail.EXACT:
@@ -139,14 +147,16 @@ class Evidence:
 
     def _option(self, steps: Steps, schema: Schema, peers: Peers) -> CheckOption | None:
         clues = self.suspects.clues
-        if clues.found == "null":  # every check but `required` lets it pass, and absent may be right
+        # Only `required` rejects null, but it would also reject an absent field, which may be valid.
+        if clues.found == "null":
             return None
         if clues.fault == "enum":
             return _option(
                 "enum", steps, clues.words or [word for word in schema.get("enum", ()) if word != clues.value]
             )
         if clues.fault in TEXT_FAULTS:
-            # Words that the program is likely to take: the schema names them, or other objects have them.
+            # Allow the special words that the controller probably accepts, because the schema names them or other
+            # objects use them.
             named = WORD.findall(f"{schema.get('pattern', '')} {schema.get('enum', '')}")
             words = {word for word in named if text_stance(schema, word) is Stance.ASKS}
             words |= (
@@ -154,18 +164,18 @@ class Evidence:
             )
             return _option(clues.fault, steps, sorted(words - {clues.value}))
         if clues.fault == "int32" and clues.found != "string" and (schema.get(INT_OR_STRING) or peers.types["string"]):
-            return _option("int-or-string", steps)  # Go names the type of its number
+            return _option("int-or-string", steps)  # For an IntOrString, Go's error names its integer type.
         usual = [*types_of(schema)[:1], *(name for name, _ in peers.types.most_common(1))]
         return _option(clues.fault or next((name for name in usual if name != clues.found), ""), steps)
 
 
 @frozen
 class _Case:
-    """The signs for the values at one place, supposing that the error is about their resource.
+    """The signs for and against one suspect field, assuming that the error is about its resource.
 
     Attributes:
-        schema: of the place.
-        quoted: jsoniter's excerpt shows one of the values.
+        schema: The field's schema.
+        quoted: Whether the excerpt in a jsoniter error shows one of the values.
     """
 
     clues: Clues
@@ -177,12 +187,12 @@ class _Case:
     quoted: bool
 
     def verdict(self) -> Verdict:
-        """Any but `KIND_IN_DOUBT`."""
+        """Return the verdict on the field. It is never `KIND_IN_DOUBT`, because `Evidence` judges the kind."""
         clues, place = self.clues, self.place
-        if not (clues.fault or clues.found):  # every value fits
+        if not (clues.fault or clues.found):  # The error says nothing about the value, so any value matches.
             return Verdict.FIELD_IN_DOUBT
         if place.trail is Trail.EXACT:
-            # A lone `status` or `spec` may be the last name of any trail.
+            # A path that is just `spec` or `status` is not conclusive, because it may be the end of a longer path.
             if len(clues.trail) > 1 or clues.complete or clues.guess or clues.struct in {self.kind, f"{self.kind}List"}:
                 return Verdict.BAD
             return Verdict.GOOD if self.peers.usual or place.stance is Stance.ASKS else Verdict.FIELD_IN_DOUBT
@@ -211,11 +221,11 @@ class _Case:
         return Verdict.FIELD_IN_DOUBT if points > 0 or (specific and not usual) else Verdict.GOOD
 
     def _has_innocent_reading(self) -> bool:
-        """True when a good value would show the same signs, however many they are."""
+        """Return whether a valid value could show the same signs, in which case no number of points is conclusive."""
         clues, steps = self.clues, self.place.steps
         if self.place.stance is Stance.REFUSES:
             return False
-        if clues.guess and not clues.exact_value:  # one name of jsoniter, which any struct may have
+        if clues.guess and not clues.exact_value:  # jsoniter gave one reliable name, which any struct may have.
             return not conventions.name_shows(clues.fault, steps)
         if self.place.trail is Trail.END and not (clues.exact_value or self._end_is_meant()):
             return True
@@ -226,16 +236,17 @@ class _Case:
             and "description" in self.schema
             and not (self._schema_agrees() or self._by_name())
         ):
-            return True  # it is documented as something else, whatever the other objects have there
+            return True  # Its description is not that of a duration, whatever values other objects have.
         in_named_map = self.place.trail is Trail.LOOSE and steps[-1] is None
         return (self.may_be_either() and not in_named_map) or (
             clues.fault == "duration" and conventions.has_own_units(self.schema)
         )
 
     def _end_is_meant(self) -> bool:
-        """True when a trail that fits only the end of the path may be for it all the same.
+        """Return whether the error can be about this field although its path only matches the end of the field's path.
 
-        Go before 1.13 names just the field and its struct, and a type with its own decoder begins a new trail.
+        Before 1.13, Go names only the field and its struct. In any version, a type with a custom decoder starts a
+        new path.
         """
         clues, names = self.clues, [*filter(None, self.place.steps)]
         if len(clues.trail) > 1:
@@ -245,12 +256,14 @@ class _Case:
         return len(names) > 1 and conventions.is_type_of(clues.struct, names[-2])
 
     def may_be_either(self) -> bool:
-        """True when the error is about a string for a number or the reverse, and the field may take both."""
+        """Return whether the error is about a string instead of a number, or the reverse, in a field that may take
+        both.
+        """
         confused = self.clues.fault in {"string", "number", *RANGES} and self.clues.found in {"", "string", "number"}
         return confused and all(conventions.may_be_text_or_number(self.place.steps, value) for value in self.values)
 
     def breaks_its_crd(self) -> bool:
-        """True when the schema refuses the value, or its description names a parser that does."""
+        """Return whether the schema rejects the value, or the field's description names a parser that rejects it."""
         clues = self.clues
         described = (
             clues.exact_value and clues.found == "string" and conventions.names_the_parser(clues.fault, self.schema)
@@ -258,7 +271,7 @@ class _Case:
         return self.place.stance is Stance.REFUSES or (described and self._is_refused())
 
     def is_instant(self) -> bool:
-        """True when the value is a time to the second, which no other field has by chance."""
+        """Return whether the value is a timestamp so precise that no other field would have it by coincidence."""
         return (
             self.clues.fault == "timestamp"
             and self.clues.exact_value
@@ -266,18 +279,18 @@ class _Case:
         )
 
     def peers_agree(self) -> bool:
-        """True when most objects have the wanted sort of value here."""
+        """Return whether most objects have a value in this field that the decoder would accept."""
         peers = self.peers
         if self.clues.of_text and self.clues.exact_value:
             return peers.right > peers.other
         return peers.right >= max(1, peers.alike + peers.other)
 
     def _is_refused(self) -> bool:
-        """False for protobuf's refusal of `5m`, which is a duration for Go."""
+        """Return whether the check for the fault rejects the values too. Protobuf rejects `5m`, but Go accepts it."""
         return all(CheckOption.of(self.clues.fault, "spec").check.judge(value) for value in self.values)
 
     def _is_lone_null(self) -> bool:
-        """True for a null where nothing is optional: in a list, among labels, or in a field that all other objects fill."""
+        """Return whether the value is a null where none belongs: in a list, a label or a field that all others set."""
         if self.clues.found != "null":
             return False
         filled = self.place.steps[-1] is None or (self.peers.right > 1 and not self.peers.lacking)
@@ -287,7 +300,7 @@ class _Case:
         return ("integer" if self.clues.fault in RANGES else self.clues.fault) in types_of(self.schema)
 
     def _schema_agrees(self) -> bool:
-        """True when the schema describes the field as what the decoder wants."""
+        """Return whether the schema describes the field as the type that the decoder expected."""
         fault = self.clues.fault
         if fault in TEXT_FAULTS - {"enum"}:
             return conventions.schema_suggests(fault, self.schema)
@@ -297,7 +310,7 @@ class _Case:
     def _by_name(self) -> int:
         clues, steps = self.clues, self.place.steps
         names = ["", "", *filter(None, steps)]
-        if clues.fault == "enum":  # the type `Alert_Level` is that of a field `level`
+        if clues.fault == "enum":  # An enum type `Alert_Level` suggests a field `level`.
             return bool(names[-1]) and clues.wanted.lower().endswith(names[-1].lower())
         if clues.fault == "absent":
             return bool(names[-2]) and clues.struct.lower().endswith(names[-2].lower().removesuffix("s"))
@@ -305,7 +318,7 @@ class _Case:
 
 
 def _option(kind: str, steps: Steps, words: Iterable[object] = ()) -> CheckOption | None:
-    """The `--check` of a place; None when there is no such kind, or a command line cannot carry its path or words."""
+    """Return the `--check` for a field, or None if the kind is unknown or the option cannot be written as arguments."""
     allow = [word for word in words if isinstance(word, str)]
     try:
         option = CheckOption.of(kind, path_text(steps), allow)

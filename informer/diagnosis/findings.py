@@ -1,4 +1,4 @@
-"""The verdict on the values at one place, and the problems that it makes of them."""
+"""The verdict on a suspect field, and its conversion to a `Problem` for each object."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from informer.core.problems import JsonType, Problem
 
 
 class Verdict(Enum):
-    """The result for a place. The two in doubt are shown as possible."""
+    """The verdict on a suspect field. Both `*_IN_DOUBT` verdicts are reported as "possible"."""
 
     GOOD = auto()
     FIELD_IN_DOUBT = auto()
-    KIND_IN_DOUBT = auto()  # it is bad if the error is about this resource
+    KIND_IN_DOUBT = auto()  # The field is invalid if the error is about this resource, which is uncertain.
     BAD = auto()
 
 
@@ -29,13 +29,13 @@ DOUBTS = {
 
 @frozen
 class Finding:
-    """The verdict on a place.
+    """The verdict on one suspect field, with what is needed to report it.
 
     Attributes:
-        steps: the place's path.
-        option: the `--check` that finds the fault again, if there is one.
-        wanted: the rule that the error is about, if it is known.
-        types: of a right value, where no check says them.
+        steps: The field path.
+        option: The `--check` that finds the same fault, if there is one.
+        wanted: The check that corresponds to the error, if one is known.
+        types: The JSON types of a valid value, used if the check does not specify them.
     """
 
     verdict: Verdict
@@ -45,7 +45,7 @@ class Finding:
     types: tuple[JsonType, ...]
 
     def problem(self, found: Found) -> Problem:
-        """The problem of one value at this place."""
+        """Return the problem for one value of this field."""
         value = found.raw.decode("utf-8", "backslashreplace")
         check = self.option.check if self.option else None
         reason = "missing" if not found.raw else (check and check.judge(found.raw)) or "the program refuses it"

@@ -1,4 +1,4 @@
-"""Finds the different errors in a log of any size."""
+"""Finds the distinct decoding errors in a log of any size, in bounded memory."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from informer.diagnosis.clues import Clues
 
 MAX_LINE = 1 << 20
 MAX_ERRORS = 50
-_MAX_LINES = 40  # of one wrapped error
+_MAX_LINES = 40  # The most lines that one wrapped error may span.
 _BLOCK = 1 << 16
 _REMEMBERED = 4096
 _MAX_MENTIONS = 200  # Distinct sets of words kept for one error.
 
-# A record begins with a time, a level or the name of a pod. Any tool's prefix may stand in front of the first two.
+# Matches the first line of a log record, which starts with a timestamp, a level or a pod name. A log tool may have
+# added its own prefix before a timestamp.
 _BEGINNING = re.compile(
     rb'(?:[^"]{0,250}?[ :\[])??(?:[IWEF][0-9]{4} [0-9]|[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}[T ][0-9:.,Z+-]{8,30}[\s\]]'
     rb'|[A-Z][a-z]{2} [ 0-9]?[0-9] [0-9:]{8}|\{"(?:level|log|ts|@?time\w*|severity|msg|message)":|(?:time|ts|level)=)'
@@ -27,7 +28,7 @@ _BEGINNING = re.compile(
     rb"|(?:[a-z0-9-]{1,63} )?\[?[a-z][a-z0-9./-]{0,250}-(?:[b-df-hj-np-tv-z2-9]{5}|[0-9]{1,3})(?:[ \[\]]|/[a-z]|\.log))"
 )
 _TIME = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]+")
-_FRAME = re.compile(r"^│ |(?<! ) *│\r?$", re.MULTILINE)  # of k9s
+_FRAME = re.compile(r"^│ |(?<! ) *│\r?$", re.MULTILINE)  # The border that k9s draws around logs.
 _COLOUR = re.compile(rb"\x1b\[[0-9;]*[mK]")
 _LONE_RETURN = re.compile(rb"\r(?=[^\r\n])")
 _LIST_KIND = re.compile(rb'"kind\\*": ?\\*"([A-Z]\w{0,62}List)\\*"')
@@ -58,12 +59,12 @@ class _Record(NamedTuple):
 
 @define
 class Log:
-    """The errors of a log.
+    """The decoding errors in a log.
 
     Attributes:
-        errors: each once, at most `MAX_ERRORS`.
-        more: there were more different ones.
-        skipped: how many lines were longer than `MAX_LINE` bytes.
+        errors: The distinct errors, at most `MAX_ERRORS`.
+        more: Whether the log has more distinct errors than that.
+        skipped: The number of lines that were skipped for being longer than `MAX_LINE` bytes.
     """
 
     errors: list[Clues] = field(factory=list)
@@ -72,9 +73,9 @@ class Log:
 
     @classmethod
     def read(cls, stream: BinaryIO) -> Log:
-        """Read to the end, holding one record at a time."""
+        """Read a log to its end, one record at a time."""
         log = cls()
-        seen: set[int] = set()  # a controller repeats its error every few seconds
+        seen: set[int] = set()  # Skip repeated records, because a controller logs its error every few seconds.
         for record in _with_locations(log._records(stream)):
             text = _FRAME.sub("", record.text.decode("utf-8", "replace"))
             if (digest := hash((_TIME.sub("", text), record.list_kind))) not in seen:
@@ -82,7 +83,8 @@ class Log:
                     seen.clear()
                 if clues := decoders.read(text):
                     log._add(_with_list_kind(clues, record.list_kind))
-                if not (clues and _TIME.search(clues.value or "")):  # the digest lacks such a value
+                # The digest ignores times of day, so it cannot tell apart errors whose invalid value looks like one.
+                if not (clues and _TIME.search(clues.value or "")):
                     seen.add(digest)
         return log
 
@@ -99,10 +101,10 @@ class Log:
             self.more = True
 
     def _records(self, stream: BinaryIO) -> Iterator[_Record]:
-        """Each line that may have an error, with the lines that it is wrapped over."""
+        """Yield each line that contains an error keyword, together with the adjacent lines that may be part of it."""
         lines: list[bytes] = []
         size, tail = 0, b""
-        told = 0  # how many of the lines lead up to the error's keyword; none while there is no error
+        told = 0  # The number of lines up to and including the one with the error keyword, or 0 if there is none yet.
         line_before = b""  # The last line of the previous record, unless that record had an error of its own.
         for line, keywords in self._lines(stream):
             if _BEGINNING.match(line) or (told and (len(lines) >= _MAX_LINES or size > MAX_LINE)):
@@ -115,7 +117,7 @@ class Log:
             if told and found and (found != [_CHAIN] or not _lacks_chain(b"".join(lines))):
                 yield _Record.of(lines, told, line_before)
                 line_before = b""
-                del lines[:told]  # the others may be the end of that error, or the beginning of this one
+                del lines[:told]  # Keep the lines in between, which may belong to either error.
                 size = sum(map(len, lines))
             lines.append(line)
             size, tail, told = size + len(line), b"" if found else flat[-_KEYWORD:], len(lines) if found else told
@@ -125,7 +127,10 @@ class Log:
             yield _Record.of(lines, told, line_before)
 
     def _lines(self, stream: BinaryIO) -> Iterator[tuple[bytes, Sequence[bytes]]]:
-        """Each line, with the keywords that its block of lines has: mostly none or one, which saves half of the time."""
+        """Yield each line with the error keywords that occur in its block of input.
+
+        A block usually has at most one keyword, so searching each line only for those halves the time.
+        """
         rest, tail, too_long = b"", b"", False
         blocks = _as_utf8(stream)
         while block := next(blocks, b"") or (rest and b"\n"):
@@ -160,13 +165,13 @@ def _with_mentions_of(clues: Clues, other: Clues) -> Clues:
 
 
 def _lacks_chain(record: bytes) -> bool:
-    """True for an error of Jackson without the way to the field."""
+    """Return whether a record has a Jackson error but not its reference chain, which gives the field path."""
     flat = record.translate(None, _SPACE)
     return _CHAIN not in flat and any(word in flat for word in _JACKSON)
 
 
 def _with_locations(records: Iterable[_Record]) -> Iterator[_Record]:
-    """Join the two lines of Jackson's error. A tool that puts the time in front of each line makes two records of them."""
+    """Rejoin the two lines of a Jackson error if a tool has made separate records of them by adding timestamps."""
     waiting = None
     for record in records:
         flat = record.text.translate(None, _SPACE)
@@ -184,7 +189,7 @@ def _with_locations(records: Iterable[_Record]) -> Iterator[_Record]:
 
 
 def _as_utf8(stream: BinaryIO) -> Iterator[bytes]:
-    """The blocks of a stream, none of them empty. Windows PowerShell's `>` writes UTF-16."""
+    """Yield the stream in non-empty blocks. UTF-16, which Windows PowerShell's `>` writes, is converted to UTF-8."""
     block = stream.read(_BLOCK)
     wide = block.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     decoder = codecs.getincrementaldecoder("utf-16")("replace")

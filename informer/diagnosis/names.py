@@ -1,4 +1,4 @@
-"""The names in an error's own words: of the fields on the way, and of the type that was wanted."""
+"""Parses the field paths in decoding errors, and maps their Go, Java and Rust type names to kinds of check."""
 
 from __future__ import annotations
 
@@ -48,29 +48,30 @@ def _fault(table: Sequence[tuple[str, str]], name: str) -> str:
 
 
 def go_type(name: str) -> str:
-    """The kind of check for a type of Go or protobuf; empty for one of the program's own."""
+    """Return the kind of check for a Go or protobuf type, or "" for a type that the controller defines."""
     name = name.lstrip("*").rstrip(".")
-    name = name[: name.index("]")] if name.count("]") > name.count("[") else name  # the end of a list of errors
+    # Drop the bracket that closes an aggregated list of errors.
+    name = name[: name.index("]")] if name.count("]") > name.count("[") else name
     return name if name in RANGES else _fault(_GO_TYPES, name)
 
 
 def java_type(name: str) -> str:
-    """As `go_type`, for Java."""
+    """Return the kind of check for a Java type, or "" for a type that the controller defines."""
     return _fault(_JAVA_TYPES, name)
 
 
 def rust_type(name: str) -> str:
-    """As `go_type`, for what serde says it has expected."""
+    """Return the kind of check for serde's description of the expected type, or "" if it is not recognized."""
     return _fault(_RUST_TYPES, name)
 
 
 def dotted(text: str) -> Steps:
-    """The names in `spec.ports[0].name`."""
+    """Return the field names of a path such as `spec.ports[0].name`, without list indexes."""
     return tuple(name for name in re.sub(r"\[[0-9]*\]", "", text).split(".") if name and not name.isdigit())
 
 
 def go_fields(text: str, *, cut: bool = False) -> dict[str, Any]:
-    """The clues in `PoolSpec.items.spec.size`: the innermost struct, and the trail from the list or the object."""
+    """Split Go's `PoolSpec.items.spec.size` into the innermost struct and the field path, without a leading `items`."""
     struct, _, rest = text.partition(".")
     trail = dotted(rest)
     from_list = trail[:1] == ("items",) and (len(trail) > 1 or cut)

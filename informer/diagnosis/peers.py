@@ -1,4 +1,4 @@
-"""What the other objects of a resource have at the place of a suspect value."""
+"""Compares a suspect value with the values that other objects of the resource have in the same field."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ WORD = re.compile(r"[A-Za-z]{2,30}")
 
 @define
 class Peers:
-    """The values that a sample of objects has at a place.
+    """Statistics about one field across a sample of objects.
 
     Attributes:
-        right: how many objects have a value of the wanted sort.
-        alike: how many have one that fits the error.
-        other: how many have one that is neither, and no mere word.
-        lacking: how many have the field's parent without the field.
-        words: such as `Never`, in a field of durations.
-        types: of the values that do not fit the error.
+        right: The number of objects with a value that the decoder would accept.
+        alike: The number of objects with a value that matches the error.
+        other: The number of objects with any other value, apart from a single word.
+        lacking: The number of objects that have the field's parent but not the field.
+        words: The single words that occur instead of the expected format, such as `Never` in a duration field.
+        types: The JSON types of the values that do not match the error.
     """
 
     right: int = 0
@@ -38,14 +38,14 @@ class Peers:
 
     @classmethod
     def at(cls, steps: Steps, suspects: Suspects, sample: Sequence[bytes], example: bytes) -> Peers:
-        """Count them. `example` is an object with a suspect there."""
+        """Collect the statistics for a field path. `example` is an object that has a suspect value there."""
         peers = cls()
-        # `[*]` stands for keys and indexes, and a list says nothing about the members of an object in its place.
+        # `[*]` matches both map keys and list indexes. Only compare containers of the same type as in the example.
         ends = {type(found.path[-1]) for found in values_at(example, steps)}
         for raw in dict.fromkeys([*sample, example]):
             values = [one.raw for one in values_at(raw, steps, absent=True) if type(one.path[-1]) in ends or not ends]
             sorts = {peers._sort(value, steps, suspects) for value in values}
-            # What passes for a map may be a struct, whose other members say nothing about this one.
+            # What looks like a map may be a struct, whose other fields say nothing about the type of the suspect one.
             in_struct = "alike" in sorts and steps[-1] is None and str in ends and suspects.clues.found != "null"
             peers.right += "right" in sorts and not in_struct
             peers.alike += "alike" in sorts
@@ -55,11 +55,11 @@ class Peers:
 
     @property
     def usual(self) -> bool:
-        """Several objects have such a value, and none has the wanted sort: that is how this field is."""
+        """Whether several objects have unexpected values and none has an accepted one, so the field has another type."""
         return not self.right and self.alike + self.other > 1
 
     def _sort(self, raw: bytes, steps: Steps, suspects: Suspects) -> str:
-        """The attribute that counts a value; empty for one that shows nothing."""
+        """Classify a value. Return the name of the counter that it belongs to, or "" if it is no evidence either way."""
         clues, check = suspects.clues, suspects.check
         if not raw or (raw == b"null" and clues.found != "null"):
             return "lacking"

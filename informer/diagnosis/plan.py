@@ -14,12 +14,13 @@ from informer.diagnosis.evidence import About
 
 @define
 class Plan:
-    """The errors to look for in each resource.
+    """Which errors to search for in which resources.
 
     Attributes:
-        missing: the kinds that errors name and the cluster lacks.
-        elsewhere: the resources that errors name, other than the one that the user has named.
-        everywhere: all custom resources are searched, since an error names no kind that the cluster has.
+        errors: For each resource, its errors and how well the kind in each error matches the resource.
+        missing: The kinds that errors name but the cluster does not have.
+        elsewhere: The resources that errors name, other than the RESOURCE that the user gave.
+        everywhere: Whether all custom resources are searched, because an error names no kind that the cluster has.
     """
 
     errors: dict[Resource, list[tuple[Clues, About]]] = Factory(dict)
@@ -29,7 +30,11 @@ class Plan:
 
     @classmethod
     def for_cluster(cls, errors: Sequence[Clues], kinds: Sequence[Kind]) -> Plan:
-        """Each error where its kind is, or else in all custom resources: a type need not be called as its kind is."""
+        """Assign each error to the resource of its kind.
+
+        If the cluster has no such kind, assign it to all custom resources, because a Go type may be named
+        differently from its kind.
+        """
         plan = cls()
         for clues in errors:
             places = _called(kinds, clues.kind, clues.version, clues.group)
@@ -48,7 +53,7 @@ class Plan:
 
     @classmethod
     def for_resource(cls, errors: Sequence[Clues], resource: Resource, kinds: Sequence[Kind]) -> Plan:
-        """The user's word counts, except for an error that names another kind of this very cluster."""
+        """Assign all errors to the RESOURCE that the user gave, but flag those that name another kind of the cluster."""
         plan = cls({resource: []})
         for clues in errors:
             others = {} if is_named(resource, clues) else _called(kinds, clues.kind, clues.version, clues.group)
@@ -59,12 +64,12 @@ class Plan:
 
 
 def is_named(resource: Resource, clues: Clues) -> bool:
-    """False when an error names a kind with another name."""
+    """Return whether an error names either this resource or no kind at all."""
     return clues.kind.lower() in {"", resource.kind.lower(), resource.plural}
 
 
 def _called(kinds: Sequence[Kind], name: str, version: str = "", group: str = "") -> dict[Resource, About]:
-    """The resources of a kind; in the given version, if the server has that."""
+    """Return the resources with the given kind or plural, in the given version if the API server has it."""
     named = [kind for kind in kinds if name and kind.is_called(name.lower()) and group in {"", kind.group}]
     exact = [kind for kind in named if version in {"", kind.version}]
     resources = _resources(exact or named)
@@ -72,7 +77,10 @@ def _called(kinds: Sequence[Kind], name: str, version: str = "", group: str = ""
 
 
 def _kind_of_struct(clues: Clues) -> str:
-    """`Shop` for Go's `ShopSpec.spec.size`; none for `ShopSpec.spec.template.spec.size`, which is inside another kind."""
+    """Infer the kind from a Go struct name, such as `Shop` from `ShopSpec.spec.size`.
+
+    Return "" for `ShopSpec.spec.template.spec.size`, where the struct is embedded in another kind.
+    """
     names = [name for name in clues.trail if name and not name[0].isupper()]
     for part in ("spec", "status"):
         if clues.struct.endswith(part.title()) and len(names) == 1 + (names[:1] == [part]):
@@ -81,11 +89,11 @@ def _kind_of_struct(clues: Clues) -> str:
 
 
 def _resources(kinds: Sequence[Kind]) -> Sequence[Resource]:
-    """Each in the first of its versions, which is the preferred one."""
+    """Return each resource once, in the first version that discovery lists, which is the preferred one."""
     first: dict[tuple[str, str], Resource] = {}
     for kind in kinds:
         try:
             first.setdefault((kind.group, kind.plural), kind.resource())
         except ValueError:
-            continue  # no request can name it
+            continue  # Its name cannot be used in a request path.
     return [*first.values()]

@@ -1,4 +1,9 @@
-"""The check that an error becomes: first it collects the places that fit, then it reports the values at the bad ones."""
+"""Searches one resource for the cause of an error, using ordinary scans.
+
+1. During a first scan, a `Survey` collects the suspect fields and a sample of objects.
+2. `Survey.judge` gives each field a verdict.
+3. `diagnose` scans the collected objects again to report the values in the invalid and the doubtful fields.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +28,9 @@ from informer.diagnosis.findings import DOUBTS, Finding, Verdict
 from informer.diagnosis.suspects import Stance, SuspectField, Suspects, Trail, schema_of, values_at
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 
-# Together less than a page of 500 objects.
+# These limits keep fewer objects in memory than one LIST page of 500.
 _SAMPLE = 100
-_EXAMPLES = 20  # of one place
+_EXAMPLES = 20  # Per suspect field.
 _KEPT = 300
 _SAMPLE_BYTES = 8 << 20
 _PLACES = 2000
@@ -33,7 +38,7 @@ _PLACES = 2000
 
 @define
 class _Examples:
-    """The first objects with a suspect at one place, and their values there; `more` when not all are kept."""
+    """The first objects with a suspect value in one field, and those values. `more` is true if others were dropped."""
 
     objects: dict[str, KubeObject] = Factory(dict)
     values: set[bytes] = Factory(set)
@@ -41,11 +46,13 @@ class _Examples:
 
 
 class Survey:
-    """One error in one resource. As a check it finds nothing, and remembers what `judge` needs in bounded memory.
+    """The search for one error in one resource.
+
+    It is used as a check that reports no problems, but records what `judge` needs in bounded memory.
 
     Attributes:
-        findings: for the places that are not good, after `judge`.
-        overflowed: there were too many places to remember all.
+        findings: The findings other than `GOOD`, filled in by `judge`.
+        overflowed: Whether there were too many suspect fields to record them all.
     """
 
     def __init__(self, clues: Clues, about: About, resource: Resource, schema: Schema) -> None:
@@ -61,14 +68,15 @@ class Survey:
         self.overflowed = False
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """Take an object into account."""
+        """Record the suspect values of an object, and possibly add the object to the sample."""
         self._offer(obj)
         self._collect(obj)
         return ()
 
     def judge(self) -> None:
-        """Decide about each place, once all objects are seen."""
-        for obj in self._sample if self._missing is not None else ():  # later objects have shown more places
+        """Give each suspect field a verdict. Call this after all objects have been seen."""
+        # Recheck the sample for a missing field, because later objects may have revealed more paths at which it occurs.
+        for obj in self._sample if self._missing is not None else ():
             self._collect(obj)
         evidence = Evidence(self._suspects, self._resource, self._about, [obj.raw for obj in self._sample])
         for place, examples in self._places.items():
@@ -77,17 +85,17 @@ class Survey:
                 self.findings[place] = finding
 
     def examples(self, verdicts: Container[Verdict]) -> Sequence[_Examples]:
-        """What is kept of the places with one of these verdicts."""
+        """Return the recorded objects of each field that has one of these verdicts."""
         return [self._places[place] for place, finding in self.findings.items() if finding.verdict in verdicts]
 
     def in_doubt(self) -> Iterator[tuple[Finding, _Examples]]:
-        """The findings that are neither good nor bad."""
+        """Yield the findings that are reported as possible, with their recorded objects."""
         return ((one, self._places[place]) for place, one in self.findings.items() if one.verdict in DOUBTS)
 
     def problems(self, obj: KubeObject, verdicts: Container[Verdict]) -> Iterator[Problem]:
-        """The problems of an object at the places with one of these verdicts."""
+        """Yield an object's problems in the fields that have one of these verdicts."""
         named: set[Path] = set()
-        for place, found in self._find(obj.raw):  # the outer ones come first
+        for place, found in self._find(obj.raw):  # Parents come first, so their children can be skipped.
             finding = self.findings.get(place)
             if (
                 finding
@@ -111,7 +119,7 @@ class Survey:
         )
 
     def _offer(self, obj: KubeObject) -> None:
-        """Keep an even sample of the objects that may have the field (reservoir sampling)."""
+        """Keep a uniform sample of the objects that may have the field, using reservoir sampling."""
         slot = self._seen if self._seen < _SAMPLE else int(self._random.random() * (self._seen + 1))
         if slot >= _SAMPLE:
             self._seen += 1
@@ -131,7 +139,7 @@ class Survey:
             if examples is None:
                 of_type = not self._suspects.clues.of_text and found.raw != b"null"
                 if place.stance is Stance.ASKS and place.trail is not Trail.EXACT and of_type:
-                    continue  # good whatever else is seen
+                    continue  # The schema requires this type, so the verdict would be GOOD in any case.
                 if len(self._places) >= _PLACES:
                     self.overflowed = True
                     continue
@@ -166,7 +174,7 @@ def _is_prefix(steps: Steps, trail: Steps) -> bool:
 
 
 def _required(schema: Schema, name: str, steps: Steps = ()) -> Iterator[tuple[Steps, Stance]]:
-    """The places at which a schema declares a field, and those of its parents that it cannot be without."""
+    """Yield the paths at which a schema declares the field `name`, and its required parents if it is required too."""
     for step, part in [*schema.get("properties", {}).items(), (None, schema_of(schema, (None,)))]:
         required = step in schema.get("required", ())
         below = dict(_required(part, name, (*steps, step))) if part else {}
@@ -178,15 +186,15 @@ def _required(schema: Schema, name: str, steps: Steps = ()) -> Iterator[tuple[St
 
 @frozen
 class Diagnosis:
-    """The result for one resource.
+    """The result of the search in one resource.
 
     Attributes:
-        resource: what was searched.
-        report: as that of any scan.
-        possible: objects that fit an error without being shown to cause it; not those that are bad.
-        incomplete: there may be more possible ones.
-        options: the checks that find the bad ones again.
-        doubts: the findings behind `possible`.
+        resource: The resource that was searched.
+        report: The invalid objects and the counts, as in any scan.
+        possible: The objects that match an error but are not certain to cause it. Invalid objects are excluded.
+        incomplete: Whether there may be more possible objects than were recorded.
+        options: The `--check` options that find the invalid objects again.
+        doubts: The findings that led to `possible`.
     """
 
     resource: Resource
@@ -198,10 +206,10 @@ class Diagnosis:
 
 
 async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey], request_timeout: float) -> Diagnosis:
-    """List the objects once, and again only when more of them are bad than were kept.
+    """Search a resource. It is listed once, and a second time only if more objects are invalid than were recorded.
 
     Raises:
-        ApiError: as `scan`.
+        ApiError: A LIST request failed.
     """
     whole = await scan(source, checks=surveys, request_timeout=request_timeout)
     for survey in surveys:
@@ -238,7 +246,7 @@ async def diagnose(source: ListerWatcher[KubeObject], surveys: Sequence[Survey],
 
 @frozen
 class _Kept:
-    """Objects in memory as the source of a scan."""
+    """A source that lists objects from memory, so that `scan` can check them again without a request."""
 
     resource: Resource
     _objects: Mapping[str, KubeObject]

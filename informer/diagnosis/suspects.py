@@ -1,4 +1,4 @@
-"""Finds the values of an object that fit the clues of an error, and says how firmly the error and the schema point at each."""
+"""Finds the values in an object that match an error's clues, and rates each against the error's path and the schema."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _DECODED: Mapping[str, Set[type]] = {
     "string": {str}, "number": {int, Raw}, "boolean": {bool}, "null": {type(None)}, "array": {list}, "object": {dict},
 }  # fmt: skip
 _CONTAINERS = {dict, list}
-_decode = msgspec.json.Decoder(float_hook=Raw).decode  # a fraction keeps its digits
+_decode = msgspec.json.Decoder(float_hook=Raw).decode  # Keep floats exactly as written.
 _encode = msgspec.json.encode
 _CHECKED_BY_THE_SERVER = {"apiVersion", "kind", "metadata"}
 _FREE_TEXT = {
@@ -47,16 +47,16 @@ _NO_SCALARS = {"", "array", "object"}
 
 
 class Trail(Enum):
-    """How a path agrees with the trail of an error."""
+    """How well a field's path matches the path in an error."""
 
-    NONE = auto()  # the error has none, or it tells nothing about this value
-    END = auto()  # the path has the trail's names, below others
-    LOOSE = auto()  # from the top, but the error may as well mean a value above or below
+    NONE = auto()  # The error has no path, or its path says nothing about this value.
+    END = auto()  # The error's path matches only the end of the field's path.
+    LOOSE = auto()  # It matches from the root, but the error could also mean a parent or a child of this value.
     EXACT = auto()
 
 
 class Stance(Enum):
-    """The schema's answer to a value."""
+    """What the schema says about a value: nothing (`SILENT`), that it is expected (`ASKS`), or that it is invalid."""
 
     SILENT = auto()
     ASKS = auto()
@@ -64,7 +64,10 @@ class Stance(Enum):
 
 
 class SuspectField(NamedTuple):
-    """The values at one path, in any object, about which error and schema say the same. None in `steps` is `[*]`."""
+    """A field path whose values match an error, across all objects. None in `steps` stands for `[*]`.
+
+    Values at the same path are judged separately if they differ in `trail` or `stance`.
+    """
 
     steps: Steps
     trail: Trail
@@ -72,12 +75,12 @@ class SuspectField(NamedTuple):
 
 
 def type_of(raw: bytes) -> str:
-    """The JSON type of a text, as `Clues.found` names it."""
+    """Return the type of undecoded JSON, named as in `Clues.found`."""
     return _TYPES.get(raw[:1], "number")
 
 
 def members(raw: bytes) -> Sequence[tuple[str | int, bytes]]:
-    """The members or items of a JSON text; none for a scalar, or for what cannot be read."""
+    """Return the fields of a JSON object or the items of a list. A scalar or invalid JSON has none."""
     try:
         if raw.startswith(b"{"):
             return [*fields.object_members(raw).items()]
@@ -87,7 +90,7 @@ def members(raw: bytes) -> Sequence[tuple[str | int, bytes]]:
 
 
 def values_at(raw: bytes, steps: Steps, *, absent: bool = False) -> Sequence[Found]:
-    """The values at a path; none in what cannot be read."""
+    """Return the values at a field path, or nothing if the JSON is invalid."""
     try:
         return [found for found in fields.find(raw, steps, absent=absent) if not found.wanted]
     except ValueError:
@@ -95,19 +98,19 @@ def values_at(raw: bytes, steps: Steps, *, absent: bool = False) -> Sequence[Fou
 
 
 def schema_of(schema: Schema, steps: Steps) -> Schema:
-    """The part of a schema for a path with `[*]`."""
+    """Return the part of a schema that describes a field path, which may contain `[*]`."""
     for step in steps:
         schema = schema_at(schema, [(0 if "items" in schema else "") if step is None else step])
     return schema
 
 
 class Suspects:
-    """The search for one error in the objects of one resource.
+    """Finds the values that match one error in the objects of one resource.
 
     Attributes:
-        clues: of the error.
-        schema: of the resource; empty when it is not known.
-        check: the rule that the error is about; None when it has none that is known.
+        clues: The clues from the error.
+        schema: The resource's schema, or empty if it is unknown.
+        check: The check that corresponds to the error, or None if there is none.
     """
 
     def __init__(self, clues: Clues, schema: Schema) -> None:
@@ -121,7 +124,8 @@ class Suspects:
         whole_value = clues.exact_value and self._value == str(clues.value).encode(errors="replace")
         if whole_value and clues.found == "string" and not self._value.isdigit():
             self._value = b'"' + self._value + b'"'
-        # Most objects have the field, with another type. They are not opened, which saves two thirds of the time.
+        # Most objects have the field with a different type. A regular expression filters them out without decoding,
+        # which saves two thirds of the time.
         openings = re.escape(b"{[" + b"".join(_OPENINGS.get(one, b"") for one in clues.types or _OPENINGS))
         name = re.escape(self._name)
         whole = self._name == self._last.encode(errors="replace")
@@ -132,14 +136,14 @@ class Suspects:
         self._stance = lru_cache(4096)(self._schema_says)
 
     def is_peer(self, raw: bytes) -> bool:
-        """False for an object that surely lacks the field."""
+        """Return whether an object may have the field, using a fast substring test."""
         return self._name in raw.lower() if self._name else True
 
     def find(self, raw: bytes) -> Iterator[tuple[SuspectField, Found]]:
-        """The values in an object that fit."""
+        """Yield the values in an object that match the error."""
         if self._value not in raw or (self._last and not self._field.search(raw.lower())):
             return
-        with suppress(RecursionError):  # of an object that no decoder would read
+        with suppress(RecursionError):  # The object may be nested too deeply to decode.
             for path, value in self._below_the_name(raw):
                 if type(value) in self._sorts and (type(value) is str or self._may_be_meant(path)):
                     text = _encode(value)
@@ -147,7 +151,11 @@ class Suspects:
                         yield place, Found(path, text)
 
     def _may_be_meant(self, path: Path) -> bool:
-        """False for most values that are no strings, if the fault is one of text: every list and map is "no quantity"."""
+        """Return whether a value that is not a string is a plausible cause of the error.
+
+        Every list and map is "not a quantity". If such an error has no path, the field's name or schema must
+        therefore suggest the format.
+        """
         fault = self.clues.fault
         if not self.clues.of_text or self._last:
             return True
@@ -155,13 +163,13 @@ class Suspects:
         return by_name or conventions.schema_suggests(fault, schema_at(self.schema, path))
 
     def places_of_name(self, raw: bytes) -> Iterator[Steps]:
-        """The paths at which an object has a field with the last name of the trail."""
+        """Yield the paths at which an object has a field with the last name of the error's path."""
         for path, _ in self._below_the_name(raw):
             if str(path[-1]).lower() == self._last:
                 yield (*self._general(path[:-1], ()), str(path[-1]))
 
     def _below_the_name(self, raw: bytes) -> Iterator[tuple[Path, Any]]:
-        """The decoded values at and below the trail's last name; all of them when there is no trail."""
+        """Yield the decoded values at and below the last name of the error's path, or all values if it has no path."""
         last, tops = self._last, {}
         for top, text in members(raw):
             if top not in _CHECKED_BY_THE_SERVER and (str(top).lower() == last or self.is_peer(text)):
@@ -169,7 +177,8 @@ class Suspects:
                     tops[top] = _decode(text)
         todo: list[tuple[Path, Any, bool, Steps]] = [((), tops, not last, self._way)]
         for path, holder, inside, way in todo:
-            if way and type(holder) is dict and way[0] in holder:  # a struct on the trail: the rest of it is not meant
+            # This struct is on the error's path, so skip its other fields.
+            if way and type(holder) is dict and way[0] in holder:
                 todo.append(((*path, str(way[0])), holder[way[0]], inside, way[1:]))
             elif type(holder) in _CONTAINERS:
                 for key, value in holder.items() if type(holder) is dict else enumerate(holder):
@@ -180,11 +189,12 @@ class Suspects:
                         todo.append(((*path, key), value, named, way))
 
     def fits(self, raw: bytes) -> bool:
-        """True when a value is what the error says."""
+        """Return whether a value has the type, the contents and the fault that the error describes."""
         clues = self.clues
         if clues.types and type_of(raw) not in clues.types:
             return False
-        if raw == b"null":  # no check refuses it, nor does a type's own decoder
+        # Checks and custom decoders accept null, so it only matches an error that names null or gives no details.
+        if raw == b"null":
             return clues.found == "null" or not (clues.found or self.check)
         if clues.value is not None:
             text = formats.string_of(raw)[0] if raw.startswith(b'"') else raw.decode(errors="replace")
@@ -205,7 +215,9 @@ class Suspects:
         )
 
     def _may_hold_it(self, raw: bytes, stance: Stance) -> bool:
-        """True for a list or map that may be a good one of the wanted values: Go names it for a bad item, too."""
+        """Return whether a list or map may be valid and only contain the invalid value. Go prints the same path for
+        both.
+        """
         if raw[:1] not in b"{[" or self.clues.complete or self.clues.fault == "absent":
             return False
         if stance is Stance.ASKS or self.check is None or self.clues.fault not in _NO_SCALARS:
@@ -213,7 +225,7 @@ class Suspects:
         return all(self.fits(member) or self.check.judge(member) is None for _, member in members(raw)[:3])
 
     def _aligned(self, path: Path) -> tuple[Steps, Trail] | None:
-        """The place of a path and how it agrees with the trail; None when it does not."""
+        """Return the path with wildcards and how well it matches the error's path, or None if it does not match."""
         clues = self.clues
         if not clues.trail:
             free = (clues.of_text or clues.found == "string") and not _FREE_TEXT.isdisjoint(path)
@@ -231,7 +243,7 @@ class Suspects:
             named = _positions(path, clues.trail)
         if not named or (clues.fault == "absent" and named[-1] < len(path) - 1):
             return None
-        # The keys that the trail leaves out must be those of maps.
+        # A segment that the error's path omits must be a map key, not a field that the schema declares.
         left_out = [n for n in range(named[0], len(path)) if n not in named and isinstance(path[n], str)]
         parents = {n: schema_at(self.schema, path[:n]) for n in left_out}
         declared = [n for n in left_out if path[n] in parents[n].get("properties", {})]
@@ -239,20 +251,22 @@ class Suspects:
             return None
         steps = self._general(path, [n for n in left_out if n not in declared])
         keys_below = sum(n > named[-1] for n in left_out)
-        if keys_below > 1:  # far more likely a struct than a map of maps
+        if keys_below > 1:  # Two omitted keys are far more likely to be struct fields than a map of maps.
             return steps, Trail.NONE
         if named[-1] < len(path) - 1 and clues.fault in _NO_SCALARS:
-            # The items of a good list fit "a string where a list belongs".
+            # The items of a valid list of strings also match "found a string, expected a list", so this is weak
+            # evidence.
             return steps, Trail.NONE if named[0] or keys_below else Trail.LOOSE
         if named[0]:
             return steps, Trail.END
         maps = all(isinstance(parents[n].get("additionalProperties"), Mapping) for n in left_out)
-        # A name of jsoniter that the path lacks may be an embedded struct, or the way to another field.
+        # If the path lacks one of jsoniter's names, that may be an embedded struct, or the error may be about another
+        # field.
         whole = len(named) >= len(clues.guess) - (clues.guess[:1] == ("Items",))
         return steps, Trail.EXACT if maps and whole and not declared else Trail.LOOSE
 
     def _general(self, path: Path, keys: Sequence[int]) -> Steps:
-        """The path with `[*]` for list indexes, for the keys of the schema's maps, and at the given positions."""
+        """Replace list indexes, the keys of maps that the schema declares, and the positions `keys` with `[*]`."""
         steps: list[str | None] = []
         schema = self.schema
         for number, part in enumerate(path):
@@ -271,7 +285,7 @@ class Suspects:
         if found not in types:
             return Stance.REFUSES
         if found == "number" and self.clues.found == "number" and "int" in self.clues.fault:
-            # A number is right, and this one is too large or has a fraction.
+            # A number is the right JSON type, so this one must be out of range or have a fraction.
             with suppress(ValueError):
                 if openapi_formats.problem(schema.get("format", ""), json.loads(raw), "integer"):
                     return Stance.REFUSES
@@ -282,7 +296,7 @@ class Suspects:
 
 
 def text_stance(schema: Schema, text: str) -> Stance:
-    """The schema's answer to a string. A pattern that only lacks its anchors has not asked for it."""
+    """Return what the schema says about a string. It is only expected (`ASKS`) if an enum or a full match allows it."""
     if "enum" in schema:
         return Stance.ASKS if text in schema["enum"] else Stance.REFUSES
     if openapi_formats.problem(schema.get("format", ""), text, "string"):
@@ -296,7 +310,10 @@ def text_stance(schema: Schema, text: str) -> Stance:
 
 
 def _positions(path: Path, trail: Steps) -> Sequence[int]:
-    """Where the names of a trail stand in a path; empty unless all do. A name in upper case may be an embedded struct."""
+    """Return the position in `path` of each name in `trail`, or nothing if a name is missing.
+
+    A capitalized name other than the last may be missing, because it may be an embedded Go struct.
+    """
     positions: list[int] = []
     end = len(path)
     for name in map(str, reversed(trail)):
@@ -309,7 +326,7 @@ def _positions(path: Path, trail: Steps) -> Sequence[int]:
 
 
 def _plain(text: str) -> bytes:
-    """The longest piece of a text that every JSON encoder writes as it is."""
+    """Return the longest part of a string that no JSON encoder escapes, for a substring search in raw JSON."""
     return str(max(re.findall(r"[A-Za-z0-9 _.:+%-]*", text), key=len)).encode()
 
 
