@@ -1,4 +1,4 @@
-"""The exceptions of the library, for programs that import them from here."""
+"""The library's exceptions, re-exported for programs that import them from `informer.errors`."""
 
 from __future__ import annotations
 

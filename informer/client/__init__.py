@@ -1,3 +1,3 @@
-"""From HTTP to identified items."""
+"""Connects to an API server, and turns its list and watch responses into objects with a key and a version."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Bytes become items: an object with its identity, one withheld for its bytes, or nothing with a usable key."""
+"""Turns the raw JSON of one object into an `Item`, or into a `Withheld` if the JSON is malformed."""
 
 from __future__ import annotations
 
@@ -20,26 +20,28 @@ from informer.listerwatcher.protocol import Item, Withheld
 T = TypeVar("T")
 Text = TypeVar("Text", bytes, bytearray)
 
-# A text that no JSON parser reads is split by its brackets in Python, at up to a microsecond for each three bytes.
+# Malformed JSON is split by counting brackets in Python, which takes up to a microsecond for every three bytes. Larger
+# inputs than this are therefore handled in a thread.
 _INLINE_BYTES = 32 << 10
 
 
 async def call_aside(function: Callable[[Text], T], text: Text) -> T:
-    """Call a function of a text that may have to be split by its brackets; of a large one in a thread, so that the loop goes on."""
+    """Call `function(text)`, in a thread if the input is large enough that parsing it could block the event loop."""
     if len(text) <= _INLINE_BYTES:
         return function(text)
-    handed_over = [text]  # a pool of threads holds the arguments of a call for a moment longer than the call lasts
+    # Pass the input in a list that the call empties, because a thread pool keeps its arguments alive after the call.
+    handed_over = [text]
     return await asyncio.to_thread(lambda: function(handed_over.pop()))
 
 
 @frozen
 class ItemDecoder:
-    """Reads the head of an item, and nothing else unless the head or the text is doubtful.
+    """Reads the identifying metadata of an object (its "head"), and only parses the rest if something looks wrong.
 
     Attributes:
-        resource: what the items are.
-        max_object_bytes: the largest that is accepted.
-        managed_fields: whether objects keep their `metadata.managedFields`.
+        resource: The resource that the objects belong to.
+        max_object_bytes: The size of the largest object that is accepted.
+        managed_fields: Whether objects keep their `metadata.managedFields`.
     """
 
     resource: Resource
@@ -47,11 +49,11 @@ class ItemDecoder:
     managed_fields: bool = True
 
     def decode(self, raw: bytes) -> Item[KubeObject] | Withheld | None:
-        """Return a good object, one withheld for its text, or None for one without a usable key."""
+        """Return an `Item`, a `Withheld` if the JSON is malformed, or None if the object has no usable key."""
         return self.decode_fast(raw) or self.decode_tolerant(raw)
 
     def decode_fast(self, raw: bytes) -> Item[KubeObject] | None:
-        """Return a good object; None when these bytes have to be looked at more closely."""
+        """Return an `Item` for a well-formed object, or None if the bytes need `decode_tolerant`."""
         head = metadata.read_head(raw)
         if head is not None and len(raw) <= self.max_object_bytes and (raw.isascii() or not raw_json.text_problem(raw)):
             name, namespace = head.name, head.namespace
@@ -68,7 +70,7 @@ class ItemDecoder:
         return None
 
     def decode_tolerant(self, raw: bytes) -> Item[KubeObject] | Withheld | None:
-        """Return what `decode` does, for bytes that `decode_fast` would not take."""
+        """Decode bytes that `decode_fast` has rejected. The possible results are those of `decode`."""
         head = metadata.read_head_tolerant(raw)
         if not has_usable_key(head):
             return None
@@ -78,7 +80,7 @@ class ItemDecoder:
                 f"{self.resource} {key} is {len(raw)} bytes large; max_object_bytes is {self.max_object_bytes}"
             )
         reason = raw_json.text_problem(raw) or raw_json.json_problem(raw)
-        if reason is None:  # a good object, but for metadata of a wrong type, such as `labels: null`
+        if reason is None:  # The JSON is valid, and only a metadata field has an unexpected type, as in `labels: null`.
             if not self.managed_fields:
                 raw = metadata.without_managed_fields(raw, head)
             obj = KubeObject(raw, head.name, head.namespace, head.uid, head.resource_version)
@@ -101,5 +103,5 @@ class ItemDecoder:
 
 
 def has_usable_key(head: metadata.Head) -> bool:
-    """True when the head makes a key that no other object can have."""
+    """Return whether the name and namespace form an unambiguous `namespace/name` key."""
     return bool(head.name) and "/" not in head.name and "/" not in head.namespace

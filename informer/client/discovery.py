@@ -1,4 +1,4 @@
-"""The kinds that a server has, read from its discovery documents."""
+"""Reads the API server's discovery documents to find out which resources it serves."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
 @frozen
 class Kind:
-    """One kind in one version, as discovery names it."""
+    """One resource in one API version, as discovery describes it."""
 
     group: str
     version: str
@@ -34,29 +34,30 @@ class Kind:
     verbs: frozenset[str] = frozenset()
 
     def is_called(self, name: str) -> bool:
-        """True for its plural, its singular and its kind, in lower case."""
+        """Return whether a lower-case name is this resource's plural, singular or kind."""
         return name in {self.plural, self.singular, self.kind.lower()}
 
     @property
     def full_name(self) -> str:
-        """`plural.version.group`."""
+        """The fully qualified name, `plural.version.group`."""
         return ".".join(part for part in (self.plural, self.version, self.group) if part)
 
     def resource(self) -> Resource:
-        """The resource of this kind.
+        """Return the corresponding `Resource`.
 
         Raises:
-            ValueError: the server names it in a way that cannot be asked for.
+            ValueError: The server reported a name that cannot appear in a URL path.
         """
         return Resource(self.group, self.version, self.plural, kind=self.kind, namespaced=self.namespaced)
 
 
 @define
 class Discovery:
-    """Asks for documents as they are needed.
+    """Fetches discovery documents on demand.
 
     Attributes:
-        failures: groups that did not answer, such as one whose aggregated API server is down; the others still count.
+        failures: The error for each group whose document could not be read, for example because its aggregated API
+            server is down. The results still contain the other groups.
     """
 
     _api: CallsApi
@@ -64,29 +65,30 @@ class Discovery:
     _everything: Sequence[Sequence[Kind]] = ()
 
     async def kinds(self, group: str, version: str) -> Sequence[Kind]:
-        """The kinds of one version of a group; empty when the server has no such.
+        """Return the resources in one version of a group. The result is empty if the server does not have that version.
 
         Raises:
-            ApiError: any other answer than a list or 404.
+            ApiError: The request failed with an error other than 404.
         """
         found = await self._find(f"{_root(group)}/{version}")
         entries = [entry for entry in _objects(found, "resources") if _text(entry, "name")]
-        return [_kind(group, version, entry) for entry in entries if "/" not in entry["name"]]  # no subresources
+        # Names with a slash are subresources.
+        return [_kind(group, version, entry) for entry in entries if "/" not in entry["name"]]
 
     async def versions(self, group: str) -> Sequence[str]:
-        """The versions of a group, the preferred one first; empty when the server has no such group.
+        """Return the versions of a group, with the preferred one first. The result is empty for an unknown group.
 
         Raises:
-            ApiError: any other answer than a list or 404.
+            ApiError: The request failed with an error other than 404.
         """
         found = await self._find(_root(group))
         return _versions(found) if group else _texts(found, "versions")
 
     async def everything(self) -> Sequence[Sequence[Kind]]:
-        """The kinds of every group's preferred version, and those of all other versions.
+        """Return two lists: the resources in each group's preferred version, and those in all other versions.
 
         Raises:
-            ApiError: the server has no documents at all.
+            ApiError: The list of groups could not be read.
         """
         if not self._everything:
             groups = await self._groups()
@@ -104,13 +106,16 @@ class Discovery:
         found = await self._find("/apis")
         if found:
             return core | {_text(group, "name"): _versions(group) for group in _objects(found, "groups")}
-        # A server of custom resources alone (an apiextensions-apiserver) keeps no list of groups; its CRDs are one.
+        # A standalone apiextensions-apiserver does not serve a list of groups, so derive the groups from its CRDs.
         crds = _objects(await document(self._api, CRDS), "items")
         groups = sorted({_text(crd.get("spec"), "group") for crd in crds})
         return core | {group: await self.versions(group) for group in groups} | {"apiextensions.k8s.io": ("v1",)}
 
     async def kinds_of(self, versions: Iterable[tuple[str, str]]) -> Sequence[Kind]:
-        """Return the kinds of several `(group, version)` pairs. A pair that cannot be read is recorded in `failures`."""
+        """Return the kinds of several `(group, version)` pairs.
+
+        A pair that cannot be read is recorded in `failures`.
+        """
         limit = asyncio.Semaphore(_AT_ONCE)
 
         async def ask(group: str, version: str) -> Sequence[Kind]:
@@ -125,7 +130,7 @@ class Discovery:
         return [kind for kinds in answers for kind in kinds]
 
     async def _find(self, path: str) -> Mapping[str, Any]:
-        """The document at a path; empty when there is none."""
+        """Return the document at a path, or an empty mapping if the server responds with 404."""
         try:
             return await document(self._api, path)
         except ApiError as error:
@@ -135,10 +140,10 @@ class Discovery:
 
 
 async def document(api: CallsApi, path: str) -> Mapping[str, Any]:
-    """One JSON object of the server's.
+    """GET a path and return its JSON object.
 
     Raises:
-        ApiError: it was refused, or is not a JSON object.
+        ApiError: The request failed, or the response is not a JSON object.
     """
     body = await request(api, "GET", path, timeout=timeouts.ONE_OBJECT)
     try:
@@ -173,7 +178,7 @@ def _versions(group: Mapping[str, Any]) -> Sequence[str]:
     return sorted((name for name in named if name), key=lambda name: name != preferred)
 
 
-# The documents come from a server, so nothing about their form is taken for granted.
+# Aggregated API servers may send malformed documents, so these helpers treat a value of the wrong type as absent.
 
 
 def _objects(found: Any, name: str) -> Iterable[Mapping[str, Any]]:

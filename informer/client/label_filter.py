@@ -1,7 +1,11 @@
-"""Decides whether an object that lacks a selected label was sent by mistake, or is the answer to a query.
+"""Decides what to do when the server returns an object that lacks a label which the selector requires.
 
-Some aggregated API servers forget the selector, often only in a WATCH (cozystack#2542). Others take it as a query, and none of their
-objects has the label. So a label counts once an object has carried it. Until then a LIST decides: what it returns was asked for.
+There are two possible causes. Some aggregated API servers ignore label selectors, often only in a watch
+(cozystack#2542), and then the object must be dropped. Others interpret the selector as a search query and never put
+the label on their objects, and then the object must be kept.
+
+A label is therefore enforced once any object has carried it. Until then, a list request decides: if it returns
+objects without the label, the selector is treated as a query.
 """
 
 from __future__ import annotations
@@ -22,15 +26,16 @@ _KEY = re.compile(r"[\w./-]+")
 
 
 class LabelFilter:
-    """The label selector of one source, and what the server's answers have shown about it.
+    """The label selector of one source, and what the responses so far have revealed about how the server applies it.
 
     Args:
-        resource: for messages; one of a group without a dot is built in, and its selectors are never queries.
-        selector: as it is sent.
-        enforce: `filter_labels` of `ApiListerWatcher`.
+        resource: The resource. If its group has no dot, it is built in, and its selectors are never treated as
+            queries.
+        selector: The label selector that is sent to the server.
+        enforce: The `filter_labels` argument of `ApiListerWatcher`.
 
     Attributes:
-        keys: the labels that are checked.
+        keys: The keys of the labels that are checked on the client.
     """
 
     def __init__(self, resource: Resource, selector: str, *, enforce: bool | None) -> None:
@@ -38,20 +43,21 @@ class LabelFilter:
         self._selector = selector
         self._enforce = enforce
         self._terms: list[tuple[str, LabelMatcher]] = []
-        with suppress(ValueError):  # the server refuses such a selector, or understands more than we do
+        with suppress(ValueError):  # If we cannot parse the selector, leave it to the server to reject or apply.
             compile_label_selector(selector)
             terms = [] if enforce is False else filter(str.strip, _TERM.findall(selector))
             self._terms = [(_KEY.findall(term)[0], compile_label_selector(term)) for term in terms]
         self.keys = {key for key, _ in self._terms}
         may_be_query = enforce is None and "." in resource.group
         self._unseen = {key for key, matches in self._terms if may_be_query and not matches({})}
-        self._is_query = False  # the unseen ones are
+        self._is_query = False  # Whether the labels in `_unseen` are treated as a search query.
 
     def matches(self, labels: Mapping[str, str]) -> bool | None:
-        """Return whether an object belongs in the cache; None if only a LIST can tell.
+        """Return whether an object with these labels belongs in the cache, or None if only a list request can tell.
 
         Raises:
-            ApiError: 410, which makes an informer list again: this object disproves why others were let in.
+            ApiError: The object has a label that was treated as a query, so earlier objects were cached by mistake.
+                The status is 410, which makes the informer list again.
         """
         if self._unseen and not self._unseen.isdisjoint(labels):
             self._unseen -= labels.keys()
@@ -64,7 +70,7 @@ class LabelFilter:
         return None if self._unseen and not self._is_query else True
 
     def selects(self, labels: Mapping[str, str]) -> bool | None:
-        """Return whether the server would send an object with these labels; None if only the server can tell."""
+        """Return whether the server would send an object with these labels, or None if only the server can tell."""
         if compile_label_selector(self._selector)(labels):
             return True
         if self._enforce is False:
@@ -73,7 +79,7 @@ class LabelFilter:
         return None if self._is_query and all(matches(labels) for matches in others) else False
 
     def take_as_query(self) -> None:
-        """Note that a LIST has returned objects, and none of them with the unseen labels."""
+        """Treat the selector as a query, because a list returned objects and none of them had the required labels."""
         if not self._is_query:
             self._is_query = True
             text = (
@@ -83,6 +89,6 @@ class LabelFilter:
             _log.warning(text, self._resource, ", ".join(sorted(self._unseen)))
 
     def list_again(self) -> ApiError:
-        """Return the error that makes an informer start over."""
+        """Return a 410 error, which makes the informer list again."""
         message = f"{self._resource}: it has turned out how the server reads the label selector; list again"
         return ApiError(message, status=410, reason="Expired")

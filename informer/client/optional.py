@@ -1,4 +1,4 @@
-"""A source for a kind that may not be installed: empty until the server has it, and again once it is uninstalled."""
+"""The source behind `optional=True`, which treats a resource that is not installed as empty."""
 
 from __future__ import annotations
 
@@ -37,24 +37,25 @@ from informer.listerwatcher.protocol import (
 _log = logging.getLogger("informer.api")
 
 POLL_SECONDS = 15.0
-"""Seconds between two requests for a kind that is not installed."""
+"""The interval between checks for a resource that is not installed."""
 AGREEMENT_SECONDS = 600.0
 AGREEMENT_ANSWERS = 10
-"""For so long, and so often in a row, servers must lack the kind before objects that were never deleted count as gone."""
+"""Cached objects are only dropped once the resource is reported missing this often in a row, and for that long."""
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _CUSTOM_K8S_GROUPS = (".networking.k8s.io", ".storage.k8s.io", "autoscaling.k8s.io")
-"""The ends of those groups under `k8s.io` that are known to come from CRDs, such as that of the Gateway API."""
+"""The suffixes of `k8s.io` groups that are defined by CRDs and not built in, such as the Gateway API's group."""
 
 
 class OptionalListerWatcher:
-    """Lists nothing, at the version `NOT_INSTALLED`, while the server does not have the kind.
+    """Wraps a source, and returns an empty list with the version `NOT_INSTALLED` while the resource is not served.
 
-    A watch from that version polls, and expires once the kind is there; a real watch expires once it is gone. The
-    reflector lists again in both cases, and needs to know nothing of this.
+    A watch from that version polls the server, and fails with 410 once the resource appears. A real watch fails with
+    410 once the resource disappears. In both cases the reflector simply lists again.
 
-    The objects of a CRD are deleted before it goes. If some are left, the answer may come from the older of two API servers
-    (kubernetes#98548). Unless the CRD is seen to be gone, that is an error at first, so the reflector keeps them and tries
-    other connections.
+    Kubernetes deletes a CRD's objects before it removes the CRD. So if the resource disappears while objects remain,
+    the 404 may come from the older of two API servers during an upgrade (kubernetes#98548). Unless the CRD is
+    confirmed to be gone, that 404 is at first reported as an error, so the reflector keeps the objects and retries
+    on new connections.
     """
 
     def __init__(self, source: ApiListerWatcher, api: CallsApi) -> None:
@@ -69,7 +70,7 @@ class OptionalListerWatcher:
         self._denied_at: builtins.list[float] = []
 
     async def list(self, options: ListOptions, /, *, on_item: OnItem[KubeObject] | None = None) -> Page[KubeObject]:
-        """As in `ApiListerWatcher`."""
+        """Fetch one page, or return an empty page if the resource is not installed."""
         if options.resource_version == NOT_INSTALLED:
             options = evolve(options, resource_version="")
         items: Items[KubeObject] = []
@@ -84,7 +85,7 @@ class OptionalListerWatcher:
         try:
             page = await self._source.list(options, on_item=add)
         except ApiError as error:
-            if options.continue_token:  # an empty last page would publish half a list
+            if options.continue_token:  # Returning an empty last page would publish a partial list as complete.
                 raise
             await self._require_not_installed(error)
             return Page([], NOT_INSTALLED)
@@ -95,7 +96,7 @@ class OptionalListerWatcher:
 
     @asynccontextmanager
     async def watch(self, options: WatchOptions, /) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
-        """Open a watch, or poll in its place."""
+        """Open a watch. If the resource is not installed, poll for it instead, and yield only bookmarks."""
         async with AsyncExitStack() as stack:
             if options.resource_version == NOT_INSTALLED:
                 await self._expire_if_installed(options)
@@ -146,10 +147,10 @@ class OptionalListerWatcher:
         self._denied_at.clear()
 
     async def _require_not_installed(self, error: ApiError) -> None:
-        """Raise unless the error means that the kind is not installed.
+        """Raise unless discovery confirms that the error means that the resource is not installed.
 
-        A 404 alone does not: a server that is starting answers so, and a proxy that has lost its route. An empty list would
-        tell every handler that all objects were deleted.
+        A 404 alone proves nothing, because an API server that is starting and a proxy that has lost its route also
+        respond with it. Wrongly returning an empty list would tell every handler that all objects were deleted.
         """
         if error.status != 404:
             raise error
@@ -164,7 +165,8 @@ class OptionalListerWatcher:
             self._denied_at.clear()
             raise ApiError(f"{error}, although the server's discovery has the kind")
         others = f"the server has it only as {excerpt(', '.join(versions))}"
-        if versions and self._installed:  # its objects are still there
+        # The objects still exist under another version, so they must not look deleted.
+        if versions and self._installed:
             raise not_served(f"{self.resource} is no longer served; {others}", reason=error.reason)
         if self._present.keys and not await _definition_is_gone(self._api, self.resource):
             self._require_agreement(error)
@@ -177,7 +179,11 @@ class OptionalListerWatcher:
         self._present = _Keys()
 
     def _require_agreement(self, error: ApiError) -> None:
-        """Raise until the kind has been missing for long. Without a status: after a 404 the reflector would need a list."""
+        """Raise until the resource has been reported missing often enough and for long enough.
+
+        The error has no status code, because a 404 would make the reflector discard its resource version and list
+        again.
+        """
         times = self._denied_at
         times.append(asyncio.get_running_loop().time())
         if len(times) < AGREEMENT_ANSWERS or times[-1] - times[0] < AGREEMENT_SECONDS:
@@ -189,7 +195,7 @@ class OptionalListerWatcher:
 
 @define
 class _Keys:
-    """The keys of the objects that were handed on and are not known to be gone."""
+    """The keys of the objects that this source has delivered and has not seen deleted."""
 
     keys: set[str] = Factory(set)
     _listed: set[str] | None = None
@@ -213,10 +219,13 @@ class _Keys:
 
 
 async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
-    """True if the kind needs a CRD or an APIService, and has neither. Those are in etcd, so one server speaks for all."""
+    """Return whether the resource needs a CRD or an APIService, and neither exists.
+
+    Both are stored in etcd, so every API server gives the same result, whatever its version.
+    """
     group = resource.group
     if "." not in group or (group.endswith(".k8s.io") and not group.endswith(_CUSTOM_K8S_GROUPS)):
-        return False  # a newer server may have it built in
+        return False  # The group may be built into a newer API server, without any CRD.
     name = f"{resource.plural}.{group}"
     try:
         await document(api, f"{CRDS}/{name}")
@@ -229,7 +238,9 @@ async def _definition_is_gone(api: CallsApi, resource: Resource) -> bool:
         spec = (await document(api, f"{_API_SERVICES}/{resource.version}.{group}")).get("spec")
     except ApiError as error:
         return error.status == 404  # Not `is_gone`: a server without the APIService resource has none either.
-    return isinstance(spec, dict) and not spec.get("service")  # without a service, it stands for the group's other CRDs
+    # An APIService without a `service` is registered automatically for the group's other CRDs, and serves nothing
+    # itself.
+    return isinstance(spec, dict) and not spec.get("service")
 
 
 async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: bool) -> Mapping[str, Sequence[str]]:
@@ -247,7 +258,7 @@ async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: b
     try:
         await request(api, "GET", "/readyz", timeout=timeouts.ONE_OBJECT)
     except ApiError as error:
-        if error.status not in {403, 404}:  # a gateway may hide this path
+        if error.status not in {403, 404}:  # A gateway may forbid or hide `/readyz`.
             raise
     versions = ["v1"]
     if resource.group:
@@ -268,7 +279,9 @@ async def _served_plurals(api: CallsApi, resource: Resource, *, every_version: b
 
 
 def _entries(found: Mapping[str, Any], member: str) -> Sequence[Mapping[str, Any]]:
-    """Stricter than `Discovery`: to read a malformed list as empty would empty the cache."""
+    """Return a list field of a discovery document. Raise if it is malformed: treating it as empty would empty the
+    cache.
+    """
     entries = (found[member] or []) if member in found else None
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise ApiError(f"its discovery has no list of {member}")

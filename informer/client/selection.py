@@ -1,7 +1,8 @@
-"""Keeps out what a server sends beside what was asked for.
+"""Drops objects that the server sends although they do not match the request.
 
-Aggregated API servers and proxies implement selectors themselves, and some forget them in a WATCH (cozystack#2542).
-Only what is certain is left out: a field selector beyond name and namespace means what the server says it means.
+Aggregated API servers and proxies implement selectors themselves, and some ignore them in a watch (cozystack#2542).
+An object is only dropped if it certainly does not match. Field selectors on anything other than the name and
+namespace are left to the server, because their meaning depends on the resource.
 """
 
 from __future__ import annotations
@@ -26,12 +27,13 @@ from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnIt
 _log = logging.getLogger("informer.api")
 
 _KEY_TERM = re.compile(r"metadata\.name(space)?[!=]")
-# As a server begins each object of one kind. The members of a custom resource are sorted, so `data` comes before `kind`.
+# Matches the first bytes of an object, which are the same for all objects of one kind. The second alternative is for
+# custom resources, whose fields are sorted, so that a field such as `data` can come before `kind`.
 _OPENING = re.compile(rb'\{(?:"apiVersion":"[^"\\]*",)?"kind":"[^"\\]*"|\{"apiVersion":"[^"\\]*","[a-j][^"\\]*":')
 
 
 class Undecided(enum.Enum):
-    """Stands for an object that lacks a label which no object has had: see `LabelFilter`."""
+    """The result for an object that lacks a required label which no object has carried so far. See `LabelFilter`."""
 
     UNDECIDED = enum.auto()
 
@@ -40,12 +42,12 @@ UNDECIDED: Final = Undecided.UNDECIDED
 
 
 class Selection:
-    """The objects that a source asks for: by namespace, labels, name and shard.
+    """The objects that a source requests, by namespace, label selector, field selector and shard.
 
     Attributes:
-        query: the selectors, as parameters of a request.
-        restricts: False when all objects are asked for, so that none needs a look.
-        labels: the label selector.
+        query: The selectors as URL query parameters.
+        restricts: False if all objects are requested, so that no filtering is needed.
+        labels: The filter for the label selector.
     """
 
     def __init__(
@@ -71,12 +73,12 @@ class Selection:
         self.labels = LabelFilter(resource, labels, enforce=filter_labels)
         self._fields = None
         self._warned = False
-        with suppress(ValueError):  # the server refuses such a selector, or understands more than we do
+        with suppress(ValueError):  # If we cannot parse the selector, leave it to the server to reject or apply.
             terms = ",".join(filter(_KEY_TERM.match, field_terms(fields)))
             self._fields = compile_field_selector(terms) if terms else None
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str) -> bool | None:
-        """As in `ApiListerWatcher`."""
+        """Return whether an object would be listed, or None if only the server can tell."""
         if self._namespace not in {"", namespace}:
             return False
         if (matches := self.labels.selects(labels)) is False:
@@ -87,7 +89,7 @@ class Selection:
 
     @contextmanager
     def filtering(self, on_item: OnItem[KubeObject]) -> Iterator[OnItem[KubeObject]]:
-        """Yield a function for the items of one page, which hands on those that were asked for."""
+        """Yield a callback for the items of one page, which forwards the matching items to `on_item`."""
         undecided: list[Item[KubeObject] | Withheld] = []
 
         def filter_item(item: Item[KubeObject] | Withheld) -> None:
@@ -97,17 +99,17 @@ class Selection:
                 undecided.append(item)
 
         yield filter_item if self.restricts else on_item
-        for item in undecided:  # a later one may have had the label
+        for item in undecided:  # Decide again, because a later item of the page may have carried the label.
             if self.filter_event(item) is UNDECIDED:
                 self.labels.take_as_query()
             filter_item(item)
 
     def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | Undecided | None:
-        """Return the event that a server should have sent in its place; None for none."""
+        """Return the event that a server which applied the selectors would have sent, or None for no event."""
         if isinstance(event, Bookmark):
             return event
         if self.shard is not None and not self.shard.has(event.uid):
-            return None  # no fault: most servers do not know shards
+            return None  # No warning, because most servers do not support sharding.
         if not self._has_key(event.key):
             self._warn(event.key)
             return None
@@ -119,12 +121,12 @@ class Selection:
         return UNDECIDED if matches is None else self.refuse(event)
 
     def refuse(self, item: Item[KubeObject] | Withheld) -> Deleted[KubeObject]:
-        """Return the event for an object that does not match: it may have until now."""
+        """Return a deletion for an object that does not match the selector, because it may have matched until now."""
         self._warn(item.key)
         return Deleted(item.key, item.uid, item.resource_version, None)
 
     def _has_readable_labels(self, item: Item[KubeObject] | Withheld, labels: Mapping[str, str]) -> bool:
-        """False when `labels` may lack one that the selector names: those that are damaged or no text are not in it."""
+        """Return False if a label that the selector uses may be missing from `labels` only because it is malformed."""
         raw = item.object.raw if isinstance(item, Item) else item.entry.content.raw
         try:
             written = _read_labels(raw or b"").metadata.labels or {}
@@ -169,13 +171,14 @@ def _kind_of(raw: bytes) -> str:
 
 
 class KindFilter:
-    """Tells the objects of another kind in a watch.
+    """Detects objects of the wrong kind in a watch stream.
 
-    `Resource.kind` may be empty or misspelt, and a CRD chooses the kind of its lists freely. So nothing is left out until
-    the server has named a kind that fits the resource or its listed objects.
+    `Resource.kind` may be empty or misspelled, and a CRD can give its list kind any name. Nothing is therefore
+    dropped until the server has sent a kind that matches the resource or its listed objects.
 
     Attributes:
-        opening: an object that begins so is accepted without a pass over it.
+        opening: The first bytes of the last accepted object. An object with the same prefix is accepted without
+            parsing.
     """
 
     def __init__(self, resource: Resource) -> None:
@@ -186,7 +189,7 @@ class KindFilter:
         self.opening = b"\0"
 
     def on_list(self, list_kind: str, item: bytes) -> None:
-        """Learn the kind anew from a list and one of its items: a CRD may have been replaced."""
+        """Learn the kind again from a list and one of its items, because the CRD may have been replaced."""
         kind = list_kind.removesuffix("List")
         self._listed = _kind_of(item)
         self._known = kind != list_kind and self._fits(kind) and kind != "PartialObjectMetadata"
@@ -199,7 +202,8 @@ class KindFilter:
         kind = _kind_of(raw)
         if self._fits(kind):
             self._known = True
-        elif self._known and kind not in {"", "PartialObjectMetadata", "Status"}:  # a Status may stand for a lost event
+        # A Status is passed on, because it may indicate a lost event.
+        elif self._known and kind not in {"", "PartialObjectMetadata", "Status"}:
             if not self._warned:
                 self._warned = True
                 _log.warning("%s: ignoring objects that were not asked for, of the kind %.100r", self._resource, kind)

@@ -1,4 +1,4 @@
-"""One part of all objects, for replicas that share the work: by a hash of the uid, as the API server computes it (KEP-5866)."""
+"""Divides objects among replicas by a hash of their UID, computed as the API server does (KEP-5866)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ _FNV_PRIME = 0x100000001B3
 _ORDINAL = re.compile(r".*-([0-9]+)")
 
 
-@lru_cache(maxsize=8192)  # as many as the Leases of a large cluster's nodes, which change in turn; 2 MB
+# The size covers the node Leases of a large cluster, which are updated in turn. The cache takes about 2 MB.
+@lru_cache(maxsize=8192)
 def hash_uid(uid: str) -> int:
-    """Return the FNV-1a hash of 64 bits."""
+    """Return the 64-bit FNV-1a hash of a UID."""
     value = _FNV_OFFSET
     for byte in uid.encode("utf-8", "surrogatepass"):
         value = (value ^ byte) * _FNV_PRIME & 0xFFFFFFFFFFFFFFFF
@@ -26,19 +27,19 @@ def hash_uid(uid: str) -> int:
 
 @frozen
 class Shard:
-    """The part of all objects that one of several replicas follows. Each object belongs to exactly one.
+    """The subset of objects that one of several replicas watches. Every object belongs to exactly one shard.
 
-    It goes by the object's own uid, and so an object seldom is in the shard of its owner. Those without a uid, which some aggregated
-    APIs have, are all in the same one. Changing `total` takes a restart of all replicas, and until the last one has restarted an
-    object may belong to none or to two.
+    An object's shard depends on its own UID, so it usually differs from its owner's shard. Objects without a UID,
+    which some aggregated APIs return, all fall into the same shard. To change `total`, restart all replicas. Until
+    the last one has restarted, an object may be handled by two replicas or by none.
 
     Attributes:
-        index: which part, from 0.
-        total: how many parts there are.
+        index: The number of this shard, from 0 to `total - 1`.
+        total: The number of shards.
 
     Raises:
-        ValueError: there is no such part.
-        TypeError: these are no integers, such as the text of an environment variable.
+        ValueError: `index` is out of range.
+        TypeError: `index` or `total` is not an integer, for example a string from an environment variable.
     """
 
     index: int
@@ -56,17 +57,18 @@ class Shard:
 
     @classmethod
     def from_hostname(cls, total: int, *, hostname: str | None = None) -> Self:
-        """Make the shard of a StatefulSet's replica, whose host name ends in its number: `operator-2`.
+        """Return the shard of a StatefulSet's pod, whose host name ends in its ordinal, as in `operator-2`.
 
-        With `hostNetwork: true` the host name is the node's, and its number may be anything. Then have the pod's label
-        `apps.kubernetes.io/pod-index` in an environment variable, and write `Shard(int(os.environ["POD_INDEX"]), total)`.
+        Do not use this with `hostNetwork: true`, where the host name is the node's. Instead, expose the pod's label
+        `apps.kubernetes.io/pod-index` as an environment variable, and write `Shard(int(os.environ["POD_INDEX"]),
+        total)`.
 
         Args:
-            total: the `replicas` of the StatefulSet, which counts from 0.
-            hostname: None for this machine's.
+            total: The StatefulSet's `replicas`. Its ordinals must start at 0.
+            hostname: The host name to use. The default is this machine's.
 
         Raises:
-            ValueError: the name does not end in a number below `total`.
+            ValueError: The host name does not end in a number below `total`.
         """
         name = socket.gethostname() if hostname is None else hostname
         found = _ORDINAL.fullmatch(name.partition(".")[0])
@@ -85,23 +87,21 @@ class Shard:
 
     @property
     def selector(self) -> str:
-        """The `shardSelector` of a request. Servers that do not know it ignore it."""
+        """The value of the `shardSelector` query parameter. A server that does not support sharding ignores it."""
         return f"shardRange(object.metadata.uid, '{self._first:#018x}', '{self._end:#018x}')"
 
     def may_have(self, uid: str) -> bool:
-        """As `has`; True for an empty uid, for an object whose uid was not read yet."""
+        """Return whether the object with this UID belongs to the shard. An empty UID counts as unknown, and returns
+        True.
+        """
         return not uid or self.has(uid)
 
     def has(self, uid: str) -> bool:
-        """Return whether an object belongs to this part."""
+        """Return whether the object with this UID belongs to the shard."""
         return self._first <= hash_uid(uid) < self._end
 
 
 def require_shard(value: object) -> None:
-    """Refuse what is neither a Shard nor None with what to write instead.
-
-    Raises:
-        TypeError: such as for two numbers.
-    """
+    """Raise a TypeError that shows what to write instead, unless the value is a `Shard` or None."""
     if value is not None and not isinstance(value, Shard):
         raise TypeError(f"a Shard is needed, not {value!r}; write shard=Shard(0, 3) for the first of three")

@@ -1,4 +1,4 @@
-"""Turns the lines of a WATCH into events."""
+"""Turns the lines of a watch response into events."""
 
 from __future__ import annotations
 
@@ -23,11 +23,16 @@ from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, With
 _log = logging.getLogger("informer.api")
 
 _MARK = "k8s.io/initial-events-end"
-_MAX_LISTS = 3  # for one watch: a server that forgets its selector may send many objects
+# The limit on list requests by `_decide` for each watch. A server that ignores the selector may send many objects.
+_MAX_LISTS = 3
 
 
 class WatchReader:
-    """Reads one open watch. `list_once` reads a page through the same selection, which learns from it."""
+    """Reads one open watch.
+
+    `list_once` fetches one page through the same `Selection`, which reveals how the server applies the label
+    selector.
+    """
 
     def __init__(
         self,
@@ -48,7 +53,9 @@ class WatchReader:
         self._lines = Lines(response, item_decoder.max_object_bytes, self._what)
 
     async def events(self, on_activity: Callable[[], None]) -> AsyncGenerator[Event[KubeObject], None]:
-        """Yield the events that were asked for, and call `on_activity` after any have arrived."""
+        """Yield the events that match the selection. Call `on_activity` when events arrive, even if all are filtered
+        out.
+        """
         lines, kinds, decode_fast = self._lines, self._kinds, self._decoder.decode_fast
         selection = self._selection if self._selection.restricts else None
         shard, batching, time_slice = self._selection.shard, Batching(self._response), TimeSlice()
@@ -73,33 +80,38 @@ class WatchReader:
                 if found is not None:
                     handed_on = True
                     yield found
-            if lines.delivered > before:  # empty lines may be a proxy's own
+            if lines.delivered > before:  # Empty lines are not activity, because a proxy may send them as keep-alives.
                 on_activity()
             batching.note(lines.delivered, arrived)
-            if not handed_on and time_slice.expired():  # else the caller has time slices of its own
+            # If events were yielded, the consumer takes care of yielding to the event loop.
+            if not handed_on and time_slice.expired():
                 await time_slice.yield_to_loop()
         rest = lines.fragment
         if raw_json.read_status(rest) is not None or (rest and not lines.delivered and not _like_json(rest)):
             raise self._refusal(rest)
 
     async def _decide(self, item: Item[KubeObject] | Withheld) -> Event[KubeObject] | None:
-        """Ask a LIST about an object without the selected label. If that is empty, the watch has forgotten the selector."""
+        """Send a list request to decide whether to keep an object that lacks the selected label.
+
+        If the list is empty, the server applies the selector to lists but not to watches, so the object is dropped.
+        """
         if self._lists < _MAX_LISTS:
             self._lists += 1
             await self._list_once()
         found = self._selection.filter_event(item)
         if found is UNDECIDED:
             return self._selection.refuse(item)
-        if found is item and self._lists > 1:  # the earlier LISTs lagged behind the watch
+        if found is item and self._lists > 1:  # Earlier lists were stale, so objects were dropped by mistake.
             raise self._selection.labels.list_again()
         return found
 
     async def _unusual(self, line: bytes) -> Event[KubeObject] | None:
-        """Any event; None for one to be ignored."""
+        """Parse a line that the fast path could not handle. Return None for an event that should be ignored."""
         try:
             kind, raw = await decoder.call_aside(raw_json.split_event, line)
         except raw_json.WireError as error:
-            # Not an event: most often the pretty-printed Status of a server or a proxy, spread over many lines.
+            # The line is not an event. Usually it is the first line of a pretty-printed Status from the server or a
+            # proxy.
             body = await self._lines.rest(line)
             if raw_json.read_status(body) is not None or (self._lines.delivered == 1 and not _like_json(body)):
                 raise self._refusal(body) from None

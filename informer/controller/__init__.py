@@ -1,6 +1,6 @@
-"""Run an operator: a reconcile function for each object that changed, with leader election, finalizers, events and probes.
+"""The controller runtime: reconcile functions, leader election, finalizers, Events, probes and metrics.
 
-`Manager` has everything together. `WorkQueue` and `LeaderElector` work alone.
+Start with `Manager`, which combines all of these. `WorkQueue` and `LeaderElector` can also be used on their own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Prometheus metrics of controllers. No label names an object."""
+"""The Prometheus metrics of controllers. No label contains an object's name, which keeps the cardinality bounded."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 RESULTS = ("success", "requeue", "error", "timeout", "terminal")
 _BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0)
-"""In seconds. The usual ones end at 10 s, and a run may take 120 s."""
+"""The histogram buckets in seconds. Prometheus's default buckets end at 10 s, but a reconcile may take 120 s."""
 _GAUGES = (
     ("informer_queue_depth", "Keys that wait for a worker.", "queue_depth"),
     ("informer_workers", "How many runs there may be at a time.", "workers"),
@@ -24,7 +24,7 @@ _GAUGES = (
 
 
 class Observed(Protocol):
-    """The state that the gauges show at each scrape."""
+    """The state of a controller that the gauges read at each scrape."""
 
     name: str
 
@@ -40,7 +40,7 @@ class Observed(Protocol):
 
 @define(eq=False)
 class _Families:
-    """The metrics of all controllers on one registry, which refuses the same name twice."""
+    """The metrics that all controllers on one registry share, because a registry rejects duplicate names."""
 
     reconciles: Any
     run_seconds: Any
@@ -51,14 +51,15 @@ class _Families:
     controllers: list[Observed] = field(factory=list)
 
     def describe(self) -> list[Any]:
-        """Nothing is known before the first scrape."""
+        """Return no descriptions, so that registering this collector does not call `collect`."""
         return []
 
     def collect(self) -> Iterator[Any]:
-        """The gauges."""
+        """Yield the gauges with the controllers' current state."""
         from prometheus_client.core import GaugeMetricFamily  # noqa: PLC0415 - only with a registry
 
-        named: dict[str, list[Observed]] = {}  # several, if managers of one process have controllers of the same name
+        # Controllers of different managers in one process may share a name. Their values are combined.
+        named: dict[str, list[Observed]] = {}
         for controller in [*self.controllers]:
             named.setdefault(controller.name, []).append(controller)
         for metric, text, attribute in _GAUGES:
@@ -73,39 +74,39 @@ _known: weakref.WeakKeyDictionary[CollectorRegistry, _Families] = weakref.WeakKe
 
 
 class ControllerMetrics:
-    """Counts what one controller does; without a registry, nothing."""
+    """Records the metrics of one controller. Without a registry, every method does nothing."""
 
     def __init__(self, registry: CollectorRegistry | None, name: str) -> None:
         self._name = name
         self._families = families_of(registry) if registry is not None else None
-        # Looked up once: `labels` takes longer than counting. Results are 0 from the start, or an alert would not see the first
-        # failure as an increase.
+        # Create each result's series now. `labels` is slower than incrementing, and a counter must start at 0, or an
+        # alert would not see the first failure as an increase.
         self._results = {result: self._families.reconciles.labels(name, result) for result in RESULTS if self._families}
         self._histograms: dict[Any, Any] = {}
 
     def observe(self, controller: Observed) -> None:
-        """Read the gauges from this controller until `forget`."""
+        """Include a controller in the gauges until `forget` is called."""
         if self._families is not None:
             self._families.controllers.append(controller)
 
     def forget(self, controller: Observed) -> None:
-        """It has ended."""
+        """Remove a stopped controller from the gauges."""
         if self._families is not None:
             self._families.controllers.remove(controller)
 
     def queued(self, seconds: float) -> None:
-        """A key has waited so long for a worker."""
+        """Record how long a key waited for a worker."""
         if self._families is not None:
             self._observe(self._families.queue_seconds, seconds)
 
     def finished(self, result: str, seconds: float) -> None:
-        """A run has ended."""
+        """Record the result and duration of a reconcile."""
         if self._families is not None:
             self._results[result].inc()
             self._observe(self._families.run_seconds, seconds)
 
     def unseen(self, seconds: float) -> None:
-        """It took so long until the caches had seen the writes of a run."""
+        """Record how long the caches took to reflect the writes of a reconcile."""
         if self._families is not None:
             self._observe(self._families.unseen_write_seconds, seconds)
 
@@ -116,7 +117,7 @@ class ControllerMetrics:
 
 
 def count_leader(registry: CollectorRegistry | None, name: str, change: int) -> None:
-    """Publish that so many more managers of this name lead; one process may have several, as for two clusters."""
+    """Add `change` to the leader gauge. It is a count, as a process may run a manager of this name for each cluster."""
     if registry is not None:
         families_of(registry).leader.labels(name).inc(change)
 
@@ -132,7 +133,7 @@ def write_counter(registry: CollectorRegistry, name: str) -> Callable[[object, s
 
 
 def families_of(registry: CollectorRegistry) -> _Families:
-    """The metrics on a registry, made when they are asked for first."""
+    """Return a registry's controller metrics, and register them on first use."""
     from prometheus_client import Counter, Gauge, Histogram  # noqa: PLC0415 - only with a registry
 
     families = _known.get(registry)

@@ -1,4 +1,4 @@
-"""Runs a reconcile function for each object of an informer that changed, and for what belongs to it."""
+"""`Controller`, which reconciles an informer's objects when they, or objects related to them, change."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ from informer.models.reader import ModelledObject, UnfitError
 _log = logging.getLogger("informer.controller")
 
 T = TypeVar("T")
-if TYPE_CHECKING:  # a plain `Controller` is one without a model; defaults came with Python 3.13
+# The default makes a bare `Controller` mean `Controller[KubeObject]`. `typing` only supports it from Python 3.13.
+if TYPE_CHECKING:
     import typing_extensions
 
     M = typing_extensions.TypeVar("M", default=KubeObject)
@@ -54,11 +55,17 @@ Finalize: TypeAlias = Callable[[M | QuarantinedObject, Context], Awaitable[Reque
 
 
 class Controller(Runner, Generic[M]):
-    """Calls `reconcile` for each object that is new or has changed, and again after a failure. `Manager.controller` makes one.
+    """Calls a reconcile function for each object that is new or has changed, and retries after a failure.
 
-    A run gets the object as the cache has it, or an instance of the informer's model that is the run's own. There is none for an
-    object that is gone, withheld or being deleted. Two runs for one key never overlap, and a run begins only once the informers
-    and handlers that it can need have seen all initial objects.
+    Create a controller with `Manager.controller`. The reconcile function receives the cached `KubeObject`, or a
+    fresh instance of the informer's model that it may modify. It is not called for an object that is deleted, being
+    deleted or quarantined. Two reconciles of the same key never overlap. Reconciles only start once the informers
+    and handlers that they may depend on have synced.
+
+    Attributes:
+        informer: The informer whose objects are reconciled.
+        name: The controller's name in logs and metrics.
+        workers: The maximum number of concurrent reconciles.
     """
 
     informer: SharedInformer[M]
@@ -83,17 +90,26 @@ class Controller(Runner, Generic[M]):
         self._finalize: Finalize[M] | None = None
         self._unselected = Unselected(name, informer, self.add)
         self._on_deleted: Callable[[M], object] | None = None
-        self._deleted: dict[str, list[Any]] = {}  # of which `on_deleted` has not heard
+        # Deleted objects, by key, that have not yet been passed to `on_deleted`.
+        self._deleted: dict[str, list[Any]] = {}
         self._reported_wrong_scope = False
         self._triggers.listen(informer, self._own_key, changed, reads_withheld=True, on_removed=self._on_removed)
 
-    # ------------------------------------------------------------------ for the author
+    # ------------------------------------------------------------------ public API
 
     def owns(self, *children: SharedInformer[Any]) -> Self:
-        """Run for the owner when an object that it owns changes or is deleted, by the owner references of that object.
+        """Reconcile an object whenever one of its dependents is created, changed or deleted.
+
+        Dependents are matched to their owners by `metadata.ownerReferences`.
+
+        Args:
+            children: The informers of the dependents.
+
+        Returns:
+            This controller, so that calls can be chained.
 
         Raises:
-            ValueError: Such an informer has a shard.
+            ValueError: One of the informers has a shard.
         """
         for child in children:
             require_all_objects(child)
@@ -108,12 +124,18 @@ class Controller(Runner, Generic[M]):
         *,
         changed: Callable[[T], object] | None = None,
     ) -> Self:
-        """Run for the keys that a function names when another object changes; of an update it is asked about both states.
+        """Reconcile the objects that `keys` returns whenever an object of another informer is created, changed or
+        deleted.
 
         Args:
-            informer: The other objects.
-            keys: Returns keys of this controller's objects: `namespace/name`, or `name` when cluster-scoped.
-            changed: Only updates that change the value of this function count.
+            informer: The informer of the other objects.
+            keys: Maps one of the other objects to keys of this controller's objects: `namespace/name`, or `name` if
+                they are cluster-scoped. For an update, it is called with both the old and the new object.
+            changed: If given, an update only counts if this function returns different values for the old and new
+                object.
+
+        Returns:
+            This controller, so that calls can be chained.
 
         Raises:
             ValueError: The informer has a shard.
@@ -125,21 +147,27 @@ class Controller(Runner, Generic[M]):
     def finalizer(
         self, name: str, finalize: Finalize[M], /, *, unselected: bool = False, formerly: Iterable[str] = ()
     ) -> Self:
-        """Call `finalize` before an object is deleted, until it returns None or `Requeue.DONE`; then the object goes.
+        """Add a finalizer to each object, and call `finalize` to clean up when the object is being deleted.
 
-        The finalizer is added before the first `reconcile` of an object. `finalize` is also called for objects that cannot be
-        read, or they could never be deleted: it gets a `QuarantinedObject` then, which has key, uid and metadata.
+        The finalizer is added before an object's first reconcile. It is removed once `finalize` returns None or
+        `Requeue.DONE`. `finalize` also runs for a quarantined object, which would otherwise be stuck in Terminating.
+        It then receives a `QuarantinedObject`, which has the key, UID and metadata.
 
         Args:
-            name: With a domain of yours, such as `websites.example.test/dns`.
-            finalize: Called as `reconcile` is.
-            unselected: Also for objects that have left the informer's selectors, which would otherwise hang when they are
-                deleted. Not for installations that share the finalizer's name: each would finalize the objects of the others.
-            formerly: Earlier names of this finalizer, such as kopf's. A living object gets `name` in their place; one that is
-                being deleted with any of them reaches `finalize`.
+            name: The finalizer's name, qualified with a domain of yours, such as `websites.example.test/dns`.
+            finalize: A coroutine function with the same arguments, results and retries as the reconcile function.
+            unselected: Also finalize objects that no longer match the informer's selectors, which would otherwise be
+                stuck in Terminating. Do not enable this if several installations share the finalizer's name, because
+                each would finalize the others' objects.
+            formerly: Earlier names of this finalizer, such as kopf's. They are replaced with `name` on existing
+                objects. An object that is being deleted with any of these names is passed to `finalize`.
+
+        Returns:
+            This controller, so that calls can be chained.
 
         Raises:
-            ValueError: The name has no domain, a former one is the garbage collector's, or there is a finalizer already.
+            ValueError: `name` has no domain, `formerly` contains one of the garbage collector's finalizers, or the
+                controller already has a finalizer.
         """
         if "/" not in name:
             raise ValueError(f"finalizer {name!r} needs a domain, such as example.test/{name}; Kubernetes asks for it")
@@ -153,13 +181,19 @@ class Controller(Runner, Generic[M]):
         return self
 
     def on_deleted(self, function: Callable[[M], object], /) -> Self:
-        """Call a function with the last known state of an object that is gone, to forget what was kept about it.
+        """Register a function that discards in-memory state about a deleted object.
 
-        It is called after the last run for the object. It hears of no deletion that happens while this process does not lead:
-        what must happen belongs in a `finalizer`.
+        The function is called after the object's last reconcile. It misses deletions that happen while this process
+        is not the leader, so use `finalizer` for cleanup that must not be skipped.
+
+        Args:
+            function: A plain function that receives the object's last known state.
+
+        Returns:
+            This controller, so that calls can be chained.
 
         Raises:
-            TypeError: It is a coroutine function.
+            TypeError: `function` is a coroutine function.
         """
         if is_asynchronous(function):
             raise TypeError(
@@ -169,15 +203,16 @@ class Controller(Runner, Generic[M]):
         return self
 
     def add(self, key: str, /, *, priority: int = 0) -> None:
-        """Run for a key because of something outside of the cluster. Nothing happens while another process leads.
+        """Enqueue a reconcile, for example after an event outside the cluster. Do nothing unless this process is the
+        leader.
 
         Args:
-            key: `namespace/name`, or `name` when cluster-scoped. A key without an object gets no run; work that belongs to no
-                object needs `Manager.singleton`.
-            priority: Higher ones go first; changes have 0.
+            key: The object's `namespace/name`, or `name` if it is cluster-scoped. A key without an object is not
+                reconciled. For work that belongs to no object, use `Manager.singleton`.
+            priority: Keys with a higher priority are reconciled first. Changes to objects have priority 0.
 
         Raises:
-            ValueError: It is not such a key.
+            ValueError: `key` does not have that form.
         """
         if not isinstance(key, str) or not key or key.count("/") != self.informer.resource.namespaced:
             wanted = "namespace/name" if self.informer.resource.namespaced else "name"
@@ -213,7 +248,9 @@ class Controller(Runner, Generic[M]):
     async def _work_on_unselected(
         self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
     ) -> None:
-        """As `_work`, for a key that only the server knows about."""
+        """Process a key that is not in the cache, but whose object may still exist with our finalizer. See
+        `Unselected`.
+        """
         try:
             obj = await self._unselected.read(item.key, writer.events)
         except InformerError as error:
@@ -225,13 +262,14 @@ class Controller(Runner, Generic[M]):
                 queue.done(item, None)
             elif not self._postpone(queue, item, obj):
                 await self._work(queue, item, obj, writer, free)
-                if item.key not in self._unselected.suspects:  # no event will say that it is gone
+                # No watch event will report this object's deletion, so drop its history now.
+                if item.key not in self._unselected.suspects:
                     self._histories.pop(item.key, None)
                 return
         free.release()
 
     async def _call(self, context: Context, writes: RunWriter) -> Requeue | None:
-        """Call the author's function that an object needs."""
+        """Call the finalize function if the object is being deleted, and otherwise the reconcile function."""
         obj = writes.object
         assert obj is not None
         self._rate_limit.start(obj.key)
@@ -247,7 +285,8 @@ class Controller(Runner, Generic[M]):
                 try:
                     await context.set_finalizer(self._finalizer, present=False, formerly=self._formerly)
                 except ApiError as error:
-                    if not is_gone(error):  # else the cache is behind
+                    # If the object is already gone, the cache was stale and nothing is left to do.
+                    if not is_gone(error):
                         raise
                 self._unselected.on_finalized(obj)
             return result
@@ -255,17 +294,21 @@ class Controller(Runner, Generic[M]):
             return None
         if self._finalize is not None and (has_former or not has_current):
             obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
-            self._rate_limit.start(obj.key)  # the function begins only now
+            self._rate_limit.start(obj.key)  # Adding the finalizer took time, so the rate limit counts from here.
         return await checked_result(self._reconcile(self._argument(obj, writes), context), self._reconcile)
 
     def _argument(self, obj: KubeObject | QuarantinedObject, writes: RunWriter) -> Any:
-        """Return what the author's function gets. An instance is read anew, since the function may change it."""
+        """Return the object to pass to the caller's function. A model is instantiated anew, as the function may modify
+        it.
+        """
         reader = self.informer.reader
         if reader is None or isinstance(obj, QuarantinedObject):
             return obj
         try:
             writes.instance = reader.read(obj)
-        except UnfitError:  # a validator that looks at the clock must not keep a finalizer from its run
+        # A time-dependent validator may reject an object that it accepted earlier. Use a copy of the cached instance,
+        # so that the finalizer can still run.
+        except UnfitError:
             if not isinstance(obj, ModelledObject):
                 raise
             writes.instance = deepcopy(obj.instance)
@@ -276,7 +319,8 @@ class Controller(Runner, Generic[M]):
             found: object = self.informer.stored.get(key)
         except QuarantinedError as error:
             return error.entry
-        except (NotFoundError, NotFollowedError, NotSyncedError):  # the first list of a namespace brings its keys
+        # If the namespace has not synced yet, its initial list will enqueue the key again.
+        except (NotFoundError, NotFollowedError, NotSyncedError):
             return None
         if isinstance(found, KubeObject):
             return found
@@ -306,7 +350,9 @@ class Controller(Runner, Generic[M]):
         return []
 
     def _owners(self, children: SharedInformer[Any], obj: KubeObject | QuarantinedObject) -> list[str]:
-        """Return the owners among this controller's objects, whatever version or kind the references name."""
+        """Return the keys of an object's owners among this controller's objects. Owners are matched by name and UID
+        only.
+        """
         try:
             namespace = obj.namespace if self.informer.resource.namespaced else ""
             references = obj.metadata.owner_references
@@ -326,11 +372,11 @@ class Controller(Runner, Generic[M]):
                 self._deleted.setdefault(change.object.key, []).append(change.object)
 
     def _forget_deleted(self, key: str) -> None:
-        """Call `on_deleted` for the objects that had this key."""
+        """Call `on_deleted` for each deleted object that had this key."""
         for obj in self._deleted.pop(key, ()):
             assert self._on_deleted is not None
             try:
                 self._on_deleted(instance_of(obj))
-            except Exception as error:  # noqa: BLE001 - the author's function
+            except Exception as error:  # noqa: BLE001 - the caller's function
                 shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
                 _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)

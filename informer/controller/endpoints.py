@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 async def serving(
     port: int, probes: Mapping[str, Callable[[], tuple[int, str]]], registry: CollectorRegistry
 ) -> AsyncIterator[None]:
-    """Serve the metrics, and under each path the status and text of its probe.
+    """Run an HTTP server during the block. It serves `/metrics`, and each probe's status code and text at its path.
 
     Raises:
-        OSError: The port is taken.
+        OSError: The port cannot be bound.
     """
     from aiohttp import web  # noqa: PLC0415 - importing a controller need not cost it
     from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415

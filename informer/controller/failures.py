@@ -1,4 +1,4 @@
-"""The exceptions of a run, and how serious each one is."""
+"""The exceptions that end a reconcile, and the functions that classify how serious a failure is."""
 
 from __future__ import annotations
 
@@ -15,22 +15,27 @@ T = TypeVar("T")
 
 
 class TerminalError(Exception):
-    """Raised by a reconcile function that no retry can help: it is logged once, and runs again when something changes."""
+    """Raise this from a reconcile function for a failure that retrying cannot fix, such as an invalid spec.
+
+    The error is logged once. The object is not reconciled again until something changes.
+    """
 
 
 class RetryError(Exception):
-    """Raised by a reconcile function for an expected failure, such as half of the work done: it is retried with backoff, and
-    logged in one line without a traceback.
+    """Raise this from a reconcile function for an expected failure, such as a dependency that is not ready yet.
+
+    The reconcile is retried with exponential backoff, and the error is logged as one line without a traceback.
 
     Args:
         args: The message.
-        delay: Seconds until the retry, in place of the growing delay. A change still causes a run at once.
+        delay: The time until the retry, in seconds or as a `timedelta`, which replaces the backoff. A change to the
+            object still triggers a reconcile immediately.
 
     Raises:
-        ValueError: The delay is no finite number.
+        ValueError: `delay` is not finite.
     """
 
-    _retry = Requeue.DONE  # for a subclass that does not call this __init__
+    _retry = Requeue.DONE  # The default for a subclass that does not call this `__init__`.
 
     def __init__(self, *args: object, delay: float | timedelta | None = None) -> None:
         super().__init__(*args)
@@ -39,16 +44,19 @@ class RetryError(Exception):
 
 
 def retry_delay(error: BaseException) -> float | None:
-    """Return the seconds after which a failure has asked to be retried, if it has."""
+    """Return the delay in seconds that a `RetryError` requests, or None if the error requests none."""
     return error._retry.delay if isinstance(error, RetryError) else None  # noqa: SLF001 - of this module
 
 
 class NotAsyncError(TerminalError):
-    """A function of the author has done its work inside the call. A retry would only do that work again."""
+    """The caller's function is not asynchronous. It has already run to completion, so a retry would repeat its work."""
 
 
 def require_awaitable(result: Awaitable[T], function: Callable[..., object]) -> Awaitable[T]:
-    """Return what a function of the author returned. Only the call can tell: a plain function may return a coroutine."""
+    """Return the result of calling the caller's function, or raise NotAsyncError if that result is not awaitable.
+
+    This cannot be checked before the call, because a plain function may return a coroutine.
+    """
     unchecked: object = result
     if not isawaitable(unchecked):
         name = getattr(function, "__qualname__", type(function).__name__)
@@ -59,33 +67,36 @@ def require_awaitable(result: Awaitable[T], function: Callable[..., object]) -> 
 
 
 class DeletedError(ApiError):
-    """The run's object is gone or being deleted, or the object of a write was deleted and created again."""
+    """The reconciled object was deleted or is being deleted, or the target of a write was deleted and recreated."""
 
 
 def replaced(what: str) -> DeletedError:
-    """Return the conflict for an object whose name now belongs to another one."""
+    """Return the 409 error for an object that was deleted and recreated under the same name."""
     return DeletedError(f"{what} was deleted and created again", status=409, reason="Conflict")
 
 
 def is_namespace_terminating(error: Exception) -> bool:
-    """True when the server refused to create an object because its namespace is being deleted."""
+    """Return whether the server rejected creating an object because its namespace is being deleted."""
     return isinstance(error, ApiError) and any(cause.get("reason") == "NamespaceTerminating" for cause in error.causes)
 
 
 def is_expected(error: Exception) -> bool:
-    """True for a failure that a healthy cluster can cause any number of times, or that the log of a cache explains."""
+    """Return whether a failure is routine in a healthy cluster, or is already explained by an informer's own log."""
     return isinstance(error, RetryError | DeletedError | NotSyncedError) or is_namespace_terminating(error)
 
 
 def is_race(outcome: object) -> bool:
-    """True when another writer changed or deleted an object first. That is normal once, and suspect twice in a row."""
+    """Return whether another client changed or deleted the object first.
+
+    That is normal once, but not twice in a row.
+    """
     if isinstance(outcome, ApiError):
         return outcome.status == 409 or (is_gone(outcome) and outcome.message.endswith("not found"))
     return getattr(outcome, "status", None) == 409  # the ApiException of either client
 
 
 def most_serious(error: Exception) -> Exception:
-    """Return the part of an exception group that decides how the run ends, or any other exception as it is."""
+    """Return the most serious exception in an exception group, which decides the outcome. Return any other as it is."""
     if isinstance(error, ExceptionGroup):
         return max(map(most_serious, error.exceptions), key=_severity)
     return error

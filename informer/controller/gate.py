@@ -1,14 +1,17 @@
-"""Decides which runs wait for which caches: a run waits only for what it can need.
+"""Delays reconciles until the caches that they may read have synced.
 
-At the start, everything waits for everything. A scope that keeps failing, or is very slow, then holds up less:
+A "scope" is one informer's cache for one namespace, or for all namespaces. At startup, every controller waits for
+every scope. Once a scope is late, because it keeps failing or is very slow, it blocks less:
 
-- One namespace of several holds up only the keys of that namespace.
-- An informer that only other controllers name holds up only those.
+- If an informer watches several namespaces, a late namespace only blocks the keys in that namespace.
+- An informer that only other controllers have registered only blocks those controllers.
 
-That is safe because a read of what is missing raises NotSyncedError. What a handler of the program has collected cannot
-raise, so an informer with such a handler holds up everything. So does a kind that is neither installed nor optional.
+This is safe because reading a cache that has not synced raises NotSyncedError. State that the caller's own handler
+has collected has no such protection, so an informer with such a handler blocks every controller. So does a resource
+that is neither installed nor optional.
 
-A new leader lists everything again. Until that has succeeded or is given up, a scope counts as missing too, though it can be read.
+A new leader lists every scope again. Until that list succeeds or is abandoned, the scope counts as missing, although
+it can be read.
 """
 
 from __future__ import annotations
@@ -32,11 +35,11 @@ from informer.informers.shared_informer import SharedInformer
 _log = logging.getLogger("informer.controller")
 
 LATE_SECONDS = 30.0
-"""Seconds after which controllers begin without a scope that they can do without."""
+"""A scope that has not synced after this many seconds is late, and controllers that do not need it start."""
 LATE_FAILURES = 3
-"""So many failed requests in a row have the same effect."""
+"""A scope is also late after this many consecutive failed requests."""
 _RELIST_SECONDS = 30.0
-"""How long a new leader waits for lists of the newest state: 100,000 objects take 3 s."""
+"""How long a new leader waits for a fresh list. Listing 100,000 objects takes about 3 s."""
 _REMIND_SECONDS = 300.0
 _POLL_SECONDS = 5.0
 
@@ -46,26 +49,29 @@ class Gated(Protocol):
 
     @property
     def informer(self) -> SharedInformer[Any] | None:
-        """The informer of its objects; None for a singleton."""
+        """The informer whose objects are reconciled, or None for a singleton."""
 
     @property
     def listens_to(self) -> Sequence[SharedInformer[Any]]:
-        """An informer for each handler that it has added."""
+        """The informers to which the controller has added handlers, with one entry for each handler."""
 
 
 @define(eq=False)
 class Gate:
-    """Holds back the controllers of one manager, and logs what they wait for."""
+    """Delays the controllers of one `Manager` until their caches have synced, and logs what they are waiting for."""
 
     name: str
     informers: Callable[[], Sequence[SharedInformer[Any]]]
     controllers: Collection[Gated]
-    _relisting: dict[Scope[Any], int] = field(factory=dict, init=False)  # with the failures that each had before
+    # The scopes that a new leader is listing again, each with its failure count from before that list.
+    _relisting: dict[Scope[Any], int] = field(factory=dict, init=False)
     _opened: bool = field(default=False, init=False)
     _logged_at: float = field(default=-math.inf, init=False)
 
     async def wait(self, controller: Gated | None = None) -> None:
-        """Return once this controller has keys that can run; without one, once any controller has."""
+        """Wait until the given controller can reconcile at least some keys. Without an argument, wait for any
+        controller.
+        """
         candidates = self.controllers if controller is None else [controller]
         while True:
             missing = [scope for _, scope in self._missing()]
@@ -79,15 +85,19 @@ class Gate:
                 self._opened = True
                 self.remind()
                 return
-            await asyncio.sleep(0.1)  # an informer that has ended fails at once
+            await asyncio.sleep(0.1)  # Avoid a busy loop, because waiting for a stopped informer fails immediately.
 
     @asynccontextmanager
     async def catching_up(self) -> AsyncIterator[None]:
-        """List the newest state for a new leader, whose predecessor has just written. The body begins once a controller can."""
+        """List every synced scope again, so that a new leader sees the previous leader's last writes.
+
+        The `async with` block is entered as soon as one controller can start.
+        """
         self._relisting = {scope: scope.health.consecutive_failures for scope in self.scopes() if scope.cache.synced}
         async with TaskGroup() as tasks:
             lists = tasks.create_task(waiting.for_each([*self._relisting], self._relist), name="newest state")
-            await asyncio.wait([lists], timeout=1.0)  # the usual case, without the delay of polling
+            # The lists usually finish here, which avoids the polling delay of `wait`.
+            await asyncio.wait([lists], timeout=1.0)
             await self.wait()
             yield
             lists.cancel()
@@ -103,11 +113,11 @@ class Gate:
         del self._relisting[scope]
 
     def is_incomplete(self) -> bool:
-        """True while any scope is missing."""
+        """Return whether any scope has not synced yet or is being listed again."""
         return bool(self._missing())
 
     def has_namespace(self, informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
-        """False while an informer of several namespaces follows this one and lacks it."""
+        """Return False if one of the informers has a separate scope for this namespace, and that scope is not ready."""
         scopes = (informer.scopes.get(namespace) for informer in informers)
         return not namespace or all(one is None or (one.cache.synced and one not in self._relisting) for one in scopes)
 
@@ -116,13 +126,15 @@ class Gate:
             for informer in self.informers():
                 for handler in informer.handlers if informer.lister.synced else ():
                     await handler.wait_for_sync(timeout=LATE_SECONDS)
-        except InformerError as error:  # late, or a handler that was removed meanwhile
+        except InformerError as error:  # The handler is too slow, or it was removed during the wait.
             self._warn(f": {error}")
             return False
         return True
 
     def needed_by(self, controller: Gated) -> Sequence[SharedInformer[Any]]:
-        """Return the informers that a controller's runs can need: all but those that only other controllers name."""
+        """Return the informers that a controller may read: all except those that only other controllers have
+        registered.
+        """
         return [one for one in self.informers() if one in controller.listens_to or not self._listeners(one)]
 
     def scopes(self) -> Sequence[Scope[Any]]:
@@ -130,7 +142,7 @@ class Gate:
         return [scope for informer in self.informers() for scope in informer.scopes.values()]
 
     def remind(self) -> None:
-        """Log the scopes that are late, at most once in five minutes."""
+        """Log a warning about the scopes that are late, at most once every five minutes."""
         late = [scope for _, scope in self._missing() if not scope.cache.synced and self._is_late(scope)]
         if late:
             where = (
@@ -155,7 +167,7 @@ class Gate:
         ]
 
     def _is_late(self, scope: Scope[Any]) -> bool:
-        health = scope.health  # before the first list, there has been no contact since the start
+        health = scope.health  # Before the first list, `seconds_since_contact` is the time since the scope started.
         if scope in self._relisting:
             return health.consecutive_failures - self._relisting[scope] >= LATE_FAILURES
         return not health.synced and (
@@ -166,14 +178,15 @@ class Gate:
         return sum(controller.listens_to.count(informer) for controller in self.controllers)
 
     def _can_begin(self, controller: Gated) -> bool:
-        """True when a controller has keys whose runs can do without what is missing."""
+        """Return whether a controller can reconcile at least some keys without the scopes that are missing."""
         if any(self._holds_up_everything(informer, scope) for informer, scope in self._missing()):
             return False
         needed, own = self.needed_by(controller), controller.informer
         lacking = [(informer, scope) for informer, scope in self._missing() if informer in needed]
-        if any("" in informer.scopes for informer, _ in lacking):  # one scope for all namespaces
+        if any("" in informer.scopes for informer, _ in lacking):  # The missing scope covers all namespaces.
             return False
-        if own is None or not own.resource.namespaced:  # its runs can need any namespace
+        # A singleton or a cluster-scoped object may depend on any namespace.
+        if own is None or not own.resource.namespaced:
             return all(_is_being_added(scope) for _, scope in lacking)
         return any(self.has_namespace(needed, namespace) for namespace in own.scopes or [""])
 
@@ -184,11 +197,12 @@ class Gate:
 
 @define(eq=False)
 class HeldKeys:
-    """The keys of a running controller that wait for a scope.
+    """The keys that a running controller has set aside until their namespace has synced.
 
     Attributes:
-        can_run: True for a namespace of which its runs lack nothing.
-        missed_change: A change could not be mapped to keys for lack of a scope, so every key must run.
+        can_run: Returns whether all the caches that the controller needs have synced for a namespace.
+        missed_change: Whether a change could not be mapped to keys because a cache had not synced. If so, every key
+            must be reconciled.
     """
 
     can_run: Callable[[str], bool] = lambda _namespace: True
@@ -196,7 +210,7 @@ class HeldKeys:
     _by_namespace: dict[str, set[str]] = field(factory=dict, init=False)
 
     def hold(self, key: str) -> bool:
-        """Keep a key if its namespace is not synced; returns True if so."""
+        """Set a key aside if its namespace has not synced, and return whether it was set aside."""
         namespace = key.rpartition("/")[0]
         if self.can_run(namespace):
             return False
@@ -204,7 +218,11 @@ class HeldKeys:
         return True
 
     async def run(self, gate: Gate, add: Callable[[str], None], add_all: Callable[[], Awaitable[None]]) -> None:
-        """Give keys back once they can run, until cancelled. All keys run when a scope or a kind arrives that runs had to do without."""
+        """Requeue the keys that were set aside once their namespace has synced. This runs until it is cancelled.
+
+        When a late scope syncs, or an optional resource is installed, all keys are requeued, because earlier
+        reconciles ran without those objects.
+        """
         absent = {scope for scope in gate.scopes() if scope.cache.awaited}
         while True:
             absent |= {scope for scope in gate.scopes() if not scope.installed}
@@ -221,12 +239,12 @@ class HeldKeys:
 
 
 def _is_being_added(scope: Scope[Any]) -> bool:
-    """True for a namespace that was added to a running informer, and has not synced yet."""
+    """Return whether the scope is a namespace that was added to a running informer and has not synced yet."""
     return not (scope.cache.awaited or scope.cache.synced)
 
 
 def _is_not_served(informer: SharedInformer[Any]) -> bool:
-    """True when its kind is not installed. If one namespace has synced, the 404 of another has a different cause."""
+    """Return whether the informer's resource is not installed. If any namespace has synced, a 404 has another cause."""
     scopes = informer.scopes.values()
     return not any(one.cache.synced for one in scopes) and any(
         isinstance(one.last_error, ApiError) and one.last_error.status == 404 for one in scopes

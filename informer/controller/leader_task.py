@@ -1,4 +1,4 @@
-"""A function of the author that runs for as long as this process leads."""
+"""Runs a function that was registered with `Manager.task` while this process is the leader."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _BACKOFF = Backoff()
 
 
 class LeaderTask:
-    """Calls a function until it returns, with a growing delay after each failure."""
+    """Runs a coroutine function, and restarts it with exponential backoff until it returns without an exception."""
 
     def __init__(self, function: Callable[[], Awaitable[object]], name: str) -> None:
         self.name = name
@@ -30,20 +30,24 @@ class LeaderTask:
 
     @property
     def active(self) -> bool:
-        """It has begun and not ended."""
+        """Whether an attempt is in progress, including the wait before it."""
         return self._attempt is not None and not self._attempt.done()
 
     def shut_down(self) -> None:
-        """Cancel the function; `run` returns once it has ended."""
+        """Cancel the function. `run` returns once the function has exited."""
         self._closing.set()
         if self._attempt is not None:
             self._attempt.cancel()
 
     async def run(self, leadership: Leadership, wait: Callable[[], Awaitable[None]]) -> None:
-        """Call the function once `wait` has returned. Ends only after the function, also when cancelled."""
+        """Await `wait`, then run the function.
+
+        Even if cancelled, this does not return before the function has exited.
+        """
         clock, failures = asyncio.get_running_loop().time, 0
         while not self._closing.is_set():
-            # In a task of its own, so that a cancellation from inside is a failure like any other.
+            # Run each attempt in its own task, so that a CancelledError from inside the function counts as an ordinary
+            # failure.
             async with TaskGroup() as group:
                 self._attempt = group.create_task(self._call(leadership, wait), name=self.name)
             if self._closing.is_set() and self._attempt.cancelled():
@@ -69,13 +73,13 @@ class LeaderTask:
         try:
             leadership.check()
             await require_awaitable(self._function(), self._function)
-        except Exception as error:  # noqa: BLE001 - the author's function
+        except Exception as error:  # noqa: BLE001 - the caller's function
             return most_serious(error)
         return None
 
     def _log_failure(self, error: Exception, follows: str, *, first: bool) -> None:
         if isinstance(error, NotLeaderError):
-            return  # the manager raises it, once for all
+            return  # `Manager.run` reports the lost leadership once, for all tasks.
         _log.log(
             logging.INFO if isinstance(error, RetryError) else logging.ERROR,
             "task %s failed: %s: %s (%s)",

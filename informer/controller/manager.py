@@ -1,4 +1,10 @@
-"""`Manager`: everything around a reconcile function that makes it an operator."""
+"""`Manager`, which runs an operator's informers, controllers, leader election, probes and metrics.
+
+1. `__aenter__` installs the signal handlers, connects, and starts the HTTP server and the informer factory.
+2. `run` starts `_lead_and_work`, which waits for the caches to sync and then for the Lease.
+3. `_work` and `_run_controllers` run the controllers and tasks while this process is the leader.
+4. On SIGTERM or `stop`, `_supervise` gives reconciles the grace period to finish, and `_cancel` cancels the rest.
+"""
 
 from __future__ import annotations
 
@@ -46,25 +52,28 @@ T = TypeVar("T")
 _BACKOFF = Backoff()
 
 _CANCELLED_SECONDS = 5.0
-"""How long runs that were cancelled may take to end before the process is ended."""
+"""How long cancelled reconciles may take to exit before the process is terminated."""
 _EVENT_SECONDS = 2.0
 
 LAST_ENTERED: dict[str, float] = {}
-"""When a manager last began to use each server. A generated role needs that: no request shows that Events may follow."""
+"""The time at which a `Manager` was last entered, by server URL.
+
+`FakeApiServer.role` uses this to grant permission to write Events, which a test may never have triggered.
+"""
 
 
 class _NoElection:
-    """The leadership of a manager without leader election."""
+    """The `Leadership` of a `Manager` that runs without leader election."""
 
     def check(self) -> None:
-        """It always leads."""
+        """Never raise, because this process is always the leader."""
 
     def keep_lease(self) -> None:
-        """There is none."""
+        """Do nothing, because there is no Lease."""
 
 
 class Manager:
-    """Caches, leader election, controllers, probes, metrics and SIGTERM in one `async with`.
+    """Runs an operator: its informers, controllers, leader election, probes, metrics and graceful shutdown.
 
     ```python
     async with Manager("websites", leader_election=True) as manager:
@@ -73,27 +82,35 @@ class Manager:
         await manager.run()
     ```
 
-    A host with a start and a stop of its own, such as a web application, calls `start()` in place of `async with` and `run()`.
+    To embed a manager in an application with its own lifecycle, such as a web server, call `start()` and `stop()`
+    instead of using `async with` and `run()`.
 
     Attributes:
-        factory: Where the informers come from.
+        name: The operator's name.
+        factory: The `InformerFactory` from which to get informers. It is available once the manager has been
+            entered.
 
     Args:
-        name: The operator's name. It is the field manager of its writes, the component of its Events and the name of its Lease:
-            another name is another operator, which does not own what this one has written.
-        leader_election: True for one leader among all replicas, by a Lease of this name; or an elector of your own. False has
-            to be written: two replicas without it work against each other.
-        api: An `ApiClient`. By default that of `informer.connect()`.
-        port: Serves `/livez`, `/readyz` and `/metrics`; None for no server.
-        grace_period: Seconds that runs have to end after SIGTERM. It should be less than the pod's own, 30 s by default.
-        options: For all informers. Metrics go to their registry, by default prometheus-client's own.
-        handle_signals: SIGTERM and Ctrl-C end `run()`, and a second one the process.
-        on_fatal: Called with the reason, perhaps from another thread, in place of ending the process when that is the only way
-            out: a run goes on although it was cancelled, a leader has lost its lease and cannot stop, or a manager that was begun
-            with `start()` has ended by itself.
+        name: The operator's name. It is used as the field manager of its writes, the source of its Events and the
+            name of its Lease. Keep it stable, because a renamed operator does not own the fields that it wrote
+            before.
+        leader_election: True to elect one leader among all replicas, or a `LeaderElector` with your own settings.
+            There is no default, because replicas that run with False would overwrite each other's changes.
+        api: The `ApiClient` to use. By default, the manager opens one with `informer.connect()`.
+        port: The port on which `/livez`, `/readyz` and `/metrics` are served, or None for no HTTP server.
+        grace_period: The number of seconds that reconciles may take to finish after SIGTERM. Keep it below the pod's
+            `terminationGracePeriodSeconds`, which is 30 by default.
+        options: The options for all informers. Their `registry` also receives the controllers' metrics, and defaults
+            to prometheus-client's global registry.
+        handle_signals: Whether SIGTERM and Ctrl-C make `run()` shut down gracefully. A second signal then terminates
+            the process immediately.
+        on_fatal: A function to call instead of terminating the process. It receives the reason, possibly in another
+            thread. It is called if a reconcile ignores its cancellation, if a leader has lost its Lease and cannot
+            stop, or if a manager that was started with `start()` fails.
 
     Raises:
-        ValueError: The API server would refuse the name; the message suggests another.
+        ValueError: `name` is not valid for a field manager or, with `leader_election=True`, for a Lease. The message
+            suggests a valid name.
     """
 
     factory: InformerFactory
@@ -134,25 +151,26 @@ class Manager:
         self._host: asyncio.Task[None] | None = None
         self._stopping = asyncio.Event()
         self._signalled = False
-        self._running: asyncio.Task[None] | None = None  # the work, during `run()`
+        self._running: asyncio.Task[None] | None = None  # The task that `run()` supervises.
         self._ended = asyncio.Event()
-        self._group: TaskGroup | None = None  # of controllers and tasks, while this process leads
+        # The group in which controllers and tasks run while this process is the leader.
+        self._group: TaskGroup | None = None
         self._gate = Gate(name, self._informers, self._controllers.values())
         self._working: dict[Runner, asyncio.Task[None]] = {}
-        self._writer: Writer | None = None  # while this process leads
+        self._writer: Writer | None = None  # Set while this process is the leader.
         self._body_cancelled = False
         self._was_run = False
         self._assigned_leads: bool | None = None
 
     @property
     def api(self) -> Any:
-        """The `ApiClient`, for requests of your own: `await CoreV1Api(manager.api).read_namespaced_secret(…)`.
+        """The `ApiClient`, for your own requests, as in `await CoreV1Api(manager.api).read_namespaced_secret(...)`.
 
-        Its type is `Any`, so that it fits the API classes of whichever package it is from. Unlike a `Context`, it also writes
-        when this process does not lead.
+        Its type is `Any`, so that it fits the API classes of either client package. Unlike writes through a
+        `Context`, requests through this client are also sent when this process is not the leader.
 
         Raises:
-            RuntimeError: The manager connects when it is entered, and has not been.
+            RuntimeError: No `api` was passed, and the manager has not been entered or started yet.
         """
         if self._api is None:
             raise RuntimeError(f"manager {self.name} has no client yet: enter it with `async with`, or await start()")
@@ -172,22 +190,26 @@ class Manager:
         return True
 
     @leads.setter
-    def leads(self, leads: bool) -> None:  # a program's tests may assign it, or use `mock.patch.object`
+    def leads(self, leads: bool) -> None:  # The setter exists for users' tests and `mock.patch.object`.
         self._assigned_leads = leads
 
     @leads.deleter
     def leads(self) -> None:
+        """Whether this process is running the controllers and, with leader election, still holds a valid Lease.
+
+        This can be read from any thread.
+        """
         self._assigned_leads = None
 
     # ------------------------------------------------------------------ start and end
 
     async def __aenter__(self) -> Self:
-        """Start the informers' factory, the HTTP server and the handling of signals.
+        """Install the signal handlers, connect to the cluster, and start the HTTP server and the informer factory.
 
         Raises:
-            RuntimeError: It was used before.
-            OSError: The port is taken.
-            ConfigError: There is no cluster to connect to.
+            RuntimeError: The manager has been used before.
+            OSError: The port is already in use.
+            ConfigError: No usable kubeconfig or service account was found.
         """
         if self._body is not None:
             raise RuntimeError(f"manager {self.name} was used before; make a new one")
@@ -213,7 +235,7 @@ class Manager:
         self._stack.push_async_callback(self._end_run)
 
     async def _end_run(self) -> None:
-        """End a `run()` in another task, which would keep the lease and do nothing with caches that have ended."""
+        """Stop a `run()` in another task. It would otherwise keep the Lease after the informers have stopped."""
         if self._running:
             self._stopping.set()
             await self._ended.wait()
@@ -221,7 +243,7 @@ class Manager:
     async def __aexit__(
         self, et: type[BaseException] | None, error: BaseException | None, tb: TracebackType | None, /
     ) -> bool | None:
-        """End the informers, then the HTTP server."""
+        """Stop the controllers, then the informers, and then the HTTP server."""
         if error is None:
             self._warn_if_never_run()
         try:
@@ -231,7 +253,8 @@ class Manager:
                 raise
         if not self._body_cancelled or self._body is None:
             return None
-        return self._body.uncancel() == 0 and isinstance(error, asyncio.CancelledError)  # SIGTERM is not an error
+        # Suppress the cancellation that `_on_signal` caused, because SIGTERM is not an error.
+        return self._body.uncancel() == 0 and isinstance(error, asyncio.CancelledError)
 
     def _warn_if_never_run(self) -> None:
         has_work = self._controllers or self._tasks
@@ -243,14 +266,15 @@ class Manager:
             )
 
     async def start(self) -> None:
-        """Start without a body, until `stop()`. Controllers may be added afterwards, and begin by themselves.
+        """Start the manager in the background, until `stop()` is called. Use this instead of `async with` and `run()`.
 
-        If the manager ends by itself later, because the lease is lost or of a bug, `on_fatal` is called.
+        Controllers and tasks can be added afterwards, and start automatically. If the manager later fails, for
+        example because it loses the Lease, it calls `on_fatal`, or by default terminates the process.
 
         Raises:
-            RuntimeError: It was used before.
-            OSError: The port is taken.
-            ConfigError: There is no cluster to connect to.
+            RuntimeError: The manager has been used before.
+            OSError: The port is already in use.
+            ConfigError: No usable kubeconfig or service account was found.
         """
         if self._host is not None or self._body is not None:
             raise RuntimeError(f"manager {self.name} was used before; make a new one")
@@ -272,19 +296,21 @@ class Manager:
             if not entered.done():
                 entered.set_exception(error)
                 return
-            if not entered.cancelled():  # else the caller of `start` wants no manager any more
+            if not entered.cancelled():  # If `start` was cancelled, its caller no longer needs the manager.
                 self._end_process(f"manager {self.name} has ended: {type(error).__name__}: {error}")
             raise
         finally:
-            entered.cancel()  # of use if SIGTERM has come before it was entered
+            entered.cancel()  # Unblock `start` if SIGTERM arrived before the manager was entered.
 
     async def stop(self) -> None:
-        """End the runs, release the lease and end the informers; returns when that is done. Safe to repeat, and before a start.
+        """Shut down gracefully: let reconciles finish, release the Lease, and wait until that is done.
 
-        From inside a run it returns at once, since the end waits for that run.
+        After `start()`, this also stops the informers and the HTTP server. With `async with`, they stop when the
+        block ends. It is safe to call this repeatedly, or before the manager has started. If it is called from a
+        reconcile function, it returns immediately, because the shutdown waits for that reconcile.
 
         Raises:
-            Exception: What ended the manager before, after `start()`.
+            Exception: The error with which the manager had already failed, if it was started with `start()`.
         """
         if self._host is None and self._body is None:
             return
@@ -329,21 +355,29 @@ class Manager:
         backoff: Backoff = _BACKOFF,
         changed: Callable[[T], object] | None = None,
     ) -> Controller[T]:
-        """Call a function for each object of an informer that is new or has changed.
+        """Register a function that reconciles each object of an informer when it is created or changed.
 
         Args:
-            informer: One of this manager's factory, with a `model` or without, but with no `decode`.
-            reconcile: Gets the object and a `Context`. It brings the world to the state that the object asks for, whatever has
-                changed, and returns when to look again, if at all.
-            name: For logs and metrics; the resource's plural by default.
-            workers: How many objects are worked on at a time.
-            timeout: Seconds after which a run is cancelled and counts as failed.
-            backoff: The delays after failures.
-            changed: Only updates that change the value of this function cause a run, for kinds that never rest, such as nodes.
-                What it leaves out is not seen before something else causes a run.
+            informer: An informer from this manager's `factory`. It may have a `model`, but not a `decode` function.
+            reconcile: A coroutine function that receives the object and a `Context`. It must be idempotent, and make
+                the actual state match the object's desired state, whatever has changed. It returns None, or a
+                `Requeue` that schedules another reconcile.
+            name: The controller's name in logs and metrics. The default is the resource's plural.
+            workers: The maximum number of objects that are reconciled concurrently.
+            timeout: The number of seconds after which a reconcile is cancelled and counts as failed.
+            backoff: The exponential backoff after a failed reconcile.
+            changed: If given, an update only triggers a reconcile if this function returns different values for the
+                old and new object. Use it for kinds that change constantly, such as Nodes. Other changes go
+                unnoticed until something else triggers a reconcile.
+
+        Returns:
+            The `Controller`, to which you can add more triggers and a finalizer.
 
         Raises:
-            ValueError: There is a controller of that name, or the informer has a shard and the replicas elect one leader.
+            ValueError: The name is already in use, `workers` or `timeout` is not positive, or the informer has a
+                shard although `leader_election` is True.
+            TypeError: The informer has a `decode` function that is annotated to return something other than a
+                `KubeObject`.
         """
         name = self._unused(name or informer.resource.plural)
         if informer.shard is not None and self._election is True:
@@ -368,20 +402,25 @@ class Manager:
     def singleton(
         self, function: Pass, /, *, name: str = "", timeout: float = 120.0, backoff: Backoff = _BACKOFF
     ) -> Singleton:
-        """Call a function for the whole cluster: a controller with one key and no object.
+        """Register a singleton: a reconcile function for the whole cluster, with one key and no object.
 
-        It runs once this process leads and the caches are ready, after changes of what it `watches`, after `add()`, and when its
-        `Requeue` is due. Runs never overlap, and changes during one cause one more.
+        The function first runs when this process is the leader and the caches have synced. It runs again after a
+        change to anything that it `watches`, after `add()`, and when the `Requeue` that it returned is due. Its
+        reconciles never overlap, and any number of changes during one reconcile trigger one more.
 
         Args:
-            function: Gets a `Context` without an object, and returns when to run again, if at all.
-            name: For logs and metrics; the function's by default.
-            timeout: Seconds after which a run is cancelled and counts as failed.
-            backoff: The delays after failures.
+            function: A coroutine function that receives a `Context` without an object. It returns None, or a
+                `Requeue` that schedules another reconcile.
+            name: The singleton's name in logs and metrics. The default is the function's name.
+            timeout: The number of seconds after which a reconcile is cancelled and counts as failed.
+            backoff: The exponential backoff after a failed reconcile.
+
+        Returns:
+            The `Singleton`, to which you can add triggers.
 
         Raises:
-            TypeError: The function does not take one argument.
-            ValueError: There is a controller or singleton of that name.
+            TypeError: The function cannot be called with one argument.
+            ValueError: A controller or singleton with that name already exists.
         """
         require_takes(function, 1, "a singleton's function")
         name = self._unused(name or function_name(function))
@@ -397,7 +436,11 @@ class Manager:
         return name
 
     def _warn_of_another_cluster(self, name: str, informer: SharedInformer[Any]) -> None:
-        """No error: a program may copy objects between clusters, and one server may have two addresses."""
+        """Warn if a controller reads from a different API server than the one that the manager writes to.
+
+        This is not an error, because an operator may copy objects between clusters, and one server may have two
+        addresses.
+        """
         ours = server_of(self._api)
         theirs = next((origin_of(scope.source).server for scope in informer.scopes.values()), "")
         if ours and theirs and ours != theirs:
@@ -408,30 +451,32 @@ class Manager:
             _log.warning(text, name, informer.resource, theirs, ours, self.name)
 
     def task(self, function: Callable[[], Awaitable[object]], /, *, name: str = "") -> None:
-        """Run a function while this process leads, such as one that follows a message queue.
+        """Register a background task that runs while this process is the leader, such as a message queue's consumer.
 
-        It begins once the caches are ready. It is cancelled before the lease is released, and when the lease is lost. If it
-        raises, that is logged and it starts again after a growing delay. If it returns, it is done.
+        The task starts once the caches have synced. It is cancelled before the Lease is released, and when the Lease
+        is lost. If it raises, the error is logged and the task is restarted with exponential backoff. If it returns,
+        it is not restarted.
 
         Args:
             function: A coroutine function without arguments.
-            name: For the log; the function's by default.
+            name: The task's name in logs. The default is the function's name.
 
         Raises:
-            TypeError: It is no function, or needs arguments.
+            TypeError: `function` cannot be called without arguments.
         """
         require_takes(function, 0, "a task")
         self._tasks.append(task := LeaderTask(function, name or function_name(function)))
         self._begin_task(task)
 
     async def run(self) -> None:
-        """Run the controllers and tasks until SIGTERM or `stop()`.
+        """Run the controllers and tasks until SIGTERM arrives or `stop()` is called.
 
-        If they run already, as after `start()`, this only waits for their end.
+        If they are already running, for example after `start()`, this only waits for them to stop.
 
         Raises:
-            NotLeaderError: The lease was lost. The process should end: its threads may still be at work.
-            RuntimeError: The manager was not entered.
+            NotLeaderError: The Lease was lost. The process should then exit, because its threads may still be
+                running.
+            RuntimeError: The manager has not been entered or started.
         """
         if self._body is None:
             raise RuntimeError(
@@ -448,13 +493,13 @@ class Manager:
             raise plain(error)
 
     async def _supervise(self, work: asyncio.Task[None]) -> None:
-        """Wait until the work has ended, or end it when the manager stops."""
-        # Not below, since this may be cancelled again while it waits there.
+        """Wait for the work task. When a shutdown is requested, give the task the grace period and then cancel it."""
+        # Set the event from a callback. The `finally` block below could be cancelled before it got that far.
         work.add_done_callback(lambda _: self._ended.set())
         stopping = create_task(self._stopping.wait())
         try:
             await asyncio.wait({work, stopping}, return_when=asyncio.FIRST_COMPLETED)
-            if self._writer is not None:  # else there is nothing to wait for
+            if self._writer is not None:  # A standby has no reconciles to wait for.
                 await asyncio.wait({work}, timeout=self._grace_period)
         finally:
             stopping.cancel()
@@ -462,7 +507,7 @@ class Manager:
             self._running = None
 
     async def _cancel(self, work: asyncio.Task[None]) -> None:
-        """Cancel the runs that are left. If they do not end, the process has to."""
+        """Cancel the remaining reconciles and tasks, and terminate the process if they do not exit."""
         left = [f"{name} {key}" for name, controller in self._controllers.items() for key in controller.running]
         left += [f"task {task.name}" for task in self._tasks if task.active]
         if left:
@@ -483,7 +528,7 @@ class Manager:
         if elector is True:
             options: dict[str, Any] = {} if self._on_fatal is None else {"on_fatal": self._on_fatal}
             elector = LeaderElector(self._api, self.name, **options)
-        # A replica that can run nothing must not take the lease.
+        # Do not compete for the Lease until enough caches have synced for at least one controller to start.
         await elector._stand_by(  # noqa: SLF001 - not for users
             until=self._gate.wait, gives_way=self._gate.is_incomplete, on_reconnect=self._end_backoffs
         )
@@ -493,14 +538,17 @@ class Manager:
                 await self._work(leadership)
 
     def _end_backoffs(self) -> None:
-        """The elector asks every 2 s and a failing informer once a minute, so the elector knows first that the server is back."""
+        """Make failing informers retry now, because the elector has found that the API server is reachable.
+
+        The elector notices first: it polls every 2 s, while a failing informer may back off for a minute.
+        """
         for informer in self.factory.informers:
             for scope in informer.scopes.values():
                 if scope.reflector is not None:
                     scope.reflector.retry_now()
 
     async def _work(self, leadership: Leadership) -> None:
-        """Run the controllers until the manager is stopped and their last run has ended."""
+        """Run the controllers and the Event recorder, until the manager stops and the last reconcile has finished."""
         kind_of = KindLookup(self._api)
         events = EventRecorder(self._api, self.name, kind_of)
         count = write_counter(self._registry, self.name)
@@ -554,7 +602,10 @@ class Manager:
     # ------------------------------------------------------------------ probes
 
     def _readiness(self) -> tuple[int, str]:
-        """Synced is enough, leading or not: a rolling update waits for new pods to be ready, and the old leader leads till then."""
+        """Report ready once the caches have synced, even on a standby.
+
+        Requiring leadership would deadlock a rolling update, which keeps the old leader until a new pod is ready.
+        """
         return readiness(*self._informers())
 
     def _liveness(self) -> tuple[int, str]:

@@ -1,4 +1,4 @@
-"""Checks of the names that an author gives. The server would refuse every request later, or match nothing in silence."""
+"""Validates names that the caller supplies, so that a mistake fails at once and not in every later request."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _SUBDOMAIN = re.compile(rf"{_LABEL}(\.{_LABEL})*")
 
 
 def require_lease_name(name: str) -> None:
-    """Raise ValueError unless a Lease can have this name."""
+    """Raise ValueError unless this is a valid name for a Lease."""
     if len(name) > 253 or not _SUBDOMAIN.fullmatch(name):
         raise ValueError(
             "a Lease needs a name of at most 253 lower-case letters, digits, '-' and '.', with a letter or digit at both ends and"
@@ -19,7 +19,7 @@ def require_lease_name(name: str) -> None:
 
 
 def require_field_manager(name: str) -> None:
-    """Raise ValueError unless a field manager can have this name."""
+    """Raise ValueError unless this is a valid name for a field manager."""
     if not name.isprintable() or len(name.encode()) > 128:
         raise ValueError(
             "the operator's name is the field manager of its writes, so it must be at most 128 bytes of printable characters,"
@@ -28,7 +28,7 @@ def require_field_manager(name: str) -> None:
 
 
 def name_set(argument: str, names: Iterable[str]) -> frozenset[str]:
-    """Return the names of an argument. Raises TypeError for one string, which would be read as its letters."""
+    """Return an argument's names as a set. Raise TypeError for a single string, which would be split into letters."""
     if isinstance(names, str):
         raise TypeError(f"{argument} is a list of names: write {argument}=[{names!r}]")
     found = frozenset(names)
@@ -38,7 +38,7 @@ def name_set(argument: str, names: Iterable[str]) -> frozenset[str]:
 
 
 def _suggest(name: str) -> str:
-    """Return a similar name that satisfies both rules."""
+    """Return a similar name that is valid for both a Lease and a field manager."""
     return re.sub("[^a-z0-9]+", "-", name.lower())[:63].strip("-") or "my-operator"
 
 

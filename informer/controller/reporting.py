@@ -1,4 +1,4 @@
-"""Reports how each run went, in the log and in the metrics."""
+"""Reports the outcome of each reconcile in the log and in the metrics."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ _log = logging.getLogger("informer.controller")
 
 @frozen
 class Reporter:
-    """The reports of one controller.
+    """Logs and counts the reconciles of one controller.
 
     Attributes:
         name: The controller's name.
-        sensitive: Its objects hold secrets, which the message of a foreign exception may quote.
+        sensitive: Whether the objects contain secrets. If so, only the library's own exception messages are logged.
     """
 
     name: str
@@ -45,7 +45,11 @@ class Reporter:
         delay: float | None,
         deleted: bool,
     ) -> None:
-        """Report a run that took `seconds`, whose key comes again after `delay`, and whose object may be `deleted` by now."""
+        """Report a finished reconcile.
+
+        `seconds` is its duration, `delay` is the time until the key is due again, and `deleted` says whether the
+        object has been deleted since the reconcile began.
+        """
         self.metrics.finished(_result_name(outcome), seconds)
         if isinstance(outcome, Exception):
             self._log_failure(item, outcome, writes, delay, deleted=deleted)
@@ -54,7 +58,7 @@ class Reporter:
             _log.info(text, self.name, item.key, item.failures, "s" * (item.failures > 1))
 
     def slowed_down(self, key: str, cause: str) -> None:
-        """Report a key whose runs repeat a write."""
+        """Warn that a key is being throttled because its reconciles keep repeating the same write."""
         text = "controller %s: %s keeps repeating a write, and now waits up to a minute between runs: %s"
         _log.warning(text, self.name, key, cause, extra={"controller": self.name, "key": key})
 
@@ -62,14 +66,14 @@ class Reporter:
         self, item: WorkItem[str], error: Exception, writes: RunWriter, delay: float | None, *, deleted: bool
     ) -> None:
         if isinstance(error, NotLeaderError):
-            return  # the manager raises it, once for all
+            return  # `Manager.run` reports the lost leadership once, for all reconciles.
         sensitive, first = self.sensitive, item.failures == 0
         first_race = is_race(error) and writes.history.races == 1
         expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
         explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
         level = logging.INFO if expected else logging.ERROR
         if writes.finalizing and is_namespace_terminating(error):
-            level = logging.WARNING  # the namespace waits for a clean-up that cannot succeed
+            level = logging.WARNING  # This finalizer cannot succeed, so it blocks the namespace's deletion.
         text = f"{type(error).__name__}: {error}"
         if deleted:
             follows = "it was deleted meanwhile"

@@ -1,6 +1,7 @@
-"""The loop that controllers and singletons share: take a key, run the author's function, and give the key back.
+"""The worker loop that controllers and singletons share.
 
-`triggers` fills the queue, this module empties it, and `reporting` says how each run went.
+`triggers.py` adds keys to the work queue. This module takes each key, calls the caller's function, and returns the
+key to the queue with the outcome. `reporting.py` then logs and counts that outcome.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ Work: TypeAlias = Coroutine[Any, Any, None]
 
 
 class Runner(ABC):
-    """A queue of keys and its workers. A subclass says which keys there are, and what a run calls."""
+    """A work queue and its workers. A subclass supplies the keys, and the function to call for each key."""
 
     def __init__(
         self,
@@ -68,34 +69,37 @@ class Runner(ABC):
     # ------------------------------------------------------------------ for a subclass
 
     def add(self, key: str, /, *, priority: int = 0) -> None:
-        """Ask for a run; nothing happens unless it is running."""
+        """Enqueue a key. Do nothing unless the runner has started."""
         if self._queue is not None:
             self._queue.add(key, priority=priority)
 
     @abstractmethod
     def _all_keys(self) -> Iterable[str]:
-        """Return the keys to begin with. The caches may change while they are read."""
+        """Return every key to reconcile at startup.
+
+        The result must stay valid if the caches change during iteration.
+        """
 
     @abstractmethod
     def _begin(
         self, queue: WorkQueue[str], item: WorkItem[str], writer: Writer, free: asyncio.Semaphore
     ) -> Work | None:
-        """Return the work for a key, or give the key back if there is none now."""
+        """Return the coroutine that processes a key. If there is nothing to do now, release the key and return None."""
 
     @abstractmethod
     async def _call(self, context: Context, writes: RunWriter) -> Requeue | None:
-        """Call the author's function."""
+        """Call the caller's function for one reconcile."""
 
     def _helpers(self) -> Iterable[Work]:
-        """Return what runs beside the workers until it is cancelled."""
+        """Return background coroutines that run alongside the workers until they are cancelled."""
         return ()
 
     # ------------------------------------------------------------------ running
 
     async def run(self, writer: Writer, gate: Gate | None = None) -> None:
-        """Work until `shut_down`, beginning with every key there is.
+        """Enqueue every existing key, and process the queue until `shut_down` is called.
 
-        To be called once `gate.wait` has returned.
+        Call this only after `gate.wait` has returned.
         """
         gate = gate or Gate(writer.name, writer.informers, [self])
         self._held.can_run = partial(gate.has_namespace, gate.needed_by(self))
@@ -130,7 +134,7 @@ class Runner(ABC):
                 await time_slice.yield_to_loop()
 
     def _postpone(self, queue: WorkQueue[str], item: WorkItem[str], obj: KubeObject | QuarantinedObject | None) -> bool:
-        """Give a key back if it must still wait for its next run; returns True if so."""
+        """Requeue a key with a delay if it is being rate-limited or throttled, and return whether it was requeued."""
         history = self._histories.get(item.key)
         seconds = max(self._rate_limit.wait_seconds(item.key), history.rest_seconds(obj) if history else 0.0)
         if seconds:
@@ -138,7 +142,9 @@ class Runner(ABC):
         return bool(seconds)
 
     def shut_down(self) -> None:
-        """Begin no more runs, and wait for no cache; `run` returns once those under way have ended."""
+        """Stop starting reconciles and stop waiting for caches. `run` returns once the reconciles in progress have
+        finished.
+        """
         self._closing = True
         if self._queue is not None:
             self._queue.shut_down()
@@ -153,7 +159,10 @@ class Runner(ABC):
         writer: Writer,
         free: asyncio.Semaphore,
     ) -> None:
-        """Everything between taking a key and giving it back. Only the run itself occupies a worker."""
+        """Reconcile one key, wait until the caches reflect its writes, and then release the key.
+
+        The worker is freed as soon as the reconcile returns, so waiting for the caches does not delay other keys.
+        """
         self._metrics.queued(item.queued_seconds)
         history = self._histories.pop(item.key, None)
         uid = "" if obj is None else obj.uid
@@ -172,9 +181,11 @@ class Runner(ABC):
             free.release()
             seconds = run.seconds
             await run.wait_for_caches(writer.informers(), self._triggers.handlers)
-        except asyncio.CancelledError:  # the lease is lost, or the process ends
+        except asyncio.CancelledError:  # The Lease was lost, or the process is shutting down.
             if run.active or writes.under_way:
-                writer.leadership.keep_lease()  # a thread of it may go on, and a write that is cut off may still arrive
+                # Let the Lease expire instead of releasing it. A thread that the reconcile started may continue, and an
+                # interrupted write may still reach the server.
+                writer.leadership.keep_lease()
             await run.cancel()
             raise
         finally:
@@ -182,7 +193,7 @@ class Runner(ABC):
         self._finish(queue, item, run, writes, seconds)
 
     def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
-        """Give a key back to the queue, and say how its run went."""
+        """Release a key to the queue with its outcome, and report that outcome."""
         outcome = run.outcome()
         history = writes.history
         run.warn_of_loop(failed=isinstance(outcome, Exception))
@@ -191,7 +202,8 @@ class Runner(ABC):
         if not history.is_empty:
             self._histories[item.key] = history
         deleted = run.deleted
-        # Also deleted by the run itself: `on_deleted` has not heard of it.
+        # Requeue a deleted object's key even if the reconcile itself deleted it, because `on_deleted` still has to be
+        # called.
         if deleted or run.is_outdated(failed=isinstance(outcome, Exception)):
             queue.add(item.key)
         delay = queue.done(item, None if isinstance(outcome, TerminalError) else outcome)
@@ -203,41 +215,41 @@ class Runner(ABC):
 
     @property
     def started(self) -> bool:
-        """`run` was called and has not returned."""
+        """Whether `run` has been called and has not returned yet."""
         return self._queue is not None
 
     @property
     def queue_depth(self) -> int:
-        """Keys that wait for a worker."""
+        """The number of keys that are waiting for a worker."""
         return 0 if self._queue is None else len(self._queue)
 
     @property
     def running(self) -> Sequence[str]:
-        """The keys whose runs are under way, the oldest first; safe from any thread."""
+        """The keys that are being reconciled, oldest first. This can be read from any thread."""
         return [key for key, run in self._runs.copy().items() if run.active]
 
     @property
     def active(self) -> int:
-        """Runs under way."""
+        """The number of reconciles in progress."""
         return len(self.running)
 
     @property
     def longest_run(self) -> float:
-        """Seconds since the oldest run under way has begun."""
+        """The age in seconds of the oldest reconcile in progress."""
         return max((run.seconds for run in self._runs.copy().values() if run.active), default=0.0)
 
     def is_calling(self, task: asyncio.Task[Any] | None) -> bool:
-        """True for the task of a run under way."""
+        """Return whether the task is executing one of this runner's reconciles."""
         return any(run.task is task for run in self._runs.values())
 
     @property
     def stuck(self) -> bool:
-        """Every worker has a run that does not end although it was cancelled."""
+        """Whether every worker is occupied by a reconcile that has ignored its cancellation."""
         return sum(run.ignores_cancellation for run in self._runs.values()) >= self.workers
 
 
 async def checked_result(call: Awaitable[Requeue | None], function: Callable[..., object]) -> Requeue | None:
-    """Return what a function of the author returned, if it is of the right type."""
+    """Await the caller's function and return its result. Raise TypeError unless the result is a `Requeue` or None."""
     result: object = await require_awaitable(call, function)
     if result is None or isinstance(result, Requeue):
         return result

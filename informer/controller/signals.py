@@ -1,4 +1,4 @@
-"""SIGTERM and Ctrl-C for any number of managers: a process has only one handler for each signal."""
+"""Dispatches SIGTERM and SIGINT to any number of managers, because a process has only one handler for each signal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A controller with one key and no object, for work on the whole cluster."""
+"""The singleton: a controller with one key and no object, for work that concerns the whole cluster."""
 
 from __future__ import annotations
 
@@ -23,22 +23,29 @@ Pass: TypeAlias = Callable[[Context], Awaitable[Requeue | None]]
 
 
 class Singleton:
-    """Says what causes the runs of a function that has no object. `Manager.singleton` makes one."""
+    """A reconcile function for the whole cluster, which is not tied to any object.
+
+    Create a singleton with `Manager.singleton`, and use its methods to choose what triggers it.
+    """
 
     def __init__(self, runner: SingletonRunner) -> None:
         self._runner = runner
 
     @property
     def name(self) -> str:
-        """Its name in logs and metrics, and the `key` of its `Context`."""
+        """The singleton's name in logs and metrics. It is also the `key` of its `Context`."""
         return self._runner.name
 
     def watches(self, informer: SharedInformer[T], /, *, changed: Callable[[T], object] | None = None) -> Self:
-        """Run when an object of an informer is created, changed or deleted, or becomes unreadable.
+        """Trigger a reconcile whenever an informer's object is created, changed, deleted or quarantined.
 
         Args:
-            informer: The objects.
-            changed: Only updates that change the value of this function count.
+            informer: The informer to watch.
+            changed: If given, an update only counts if this function returns different values for the old and new
+                object.
+
+        Returns:
+            This singleton, so that calls can be chained.
 
         Raises:
             ValueError: The informer has a shard.
@@ -48,12 +55,14 @@ class Singleton:
         return self
 
     def add(self) -> None:
-        """Run because of something outside of the cluster. Nothing happens while another process leads."""
+        """Trigger a reconcile, for example after an event outside the cluster. Do nothing unless this process is the
+        leader.
+        """
         self._runner.add(self.name)
 
 
 class SingletonRunner(Runner):
-    """The loop behind a `Singleton`. Its one key is its name."""
+    """The worker loop behind a `Singleton`. Its only key is the singleton's name."""
 
     def __init__(
         self, function: Pass, *, name: str, timeout: float, backoff: Backoff, metrics: ControllerMetrics
@@ -62,7 +71,7 @@ class SingletonRunner(Runner):
         self._function = function
 
     def listen(self, informer: SharedInformer[T], changed: Callable[[T], object] | None) -> None:
-        """Run for the changes of an informer."""
+        """Trigger a reconcile for each change to an informer's objects."""
         if informer.resource.sensitive:
             self._reporter = evolve(self._reporter, sensitive=True)
         self._triggers.listen(informer, lambda _obj: [self.name], changed, reads_withheld=True)

@@ -1,4 +1,4 @@
-"""Turns the changes of informers into the keys that a controller must run for."""
+"""Maps the changes that informers report to the keys that a controller must reconcile."""
 
 from __future__ import annotations
 
@@ -28,19 +28,20 @@ _log = logging.getLogger("informer.controller")
 T = TypeVar("T")
 
 BACKGROUND = -100
-"""The priority of keys that have not just changed: the initial list, and resyncs."""
+"""The low priority of keys that come from the initial list or a resync, so that real changes are reconciled first."""
 
 
 @define(eq=False)
 class Triggers:
-    """The handlers of one controller.
+    """The event handlers of one controller.
 
     Attributes:
         name: The controller's name.
-        add: Puts a key into the queue.
-        runs: The runs under way. A run collects the changes of its key, and decides at its end if another one is due.
-        is_started: Tells if the controller is running.
-        listens_to: An informer for each handler.
+        add: Adds a key to the controller's work queue.
+        runs: The reconciles in progress, by key. Each collects the changes to its key, which decide at its end
+            whether another reconcile is needed.
+        is_started: Returns whether the controller is running.
+        listens_to: The informers that have one of these handlers, with one entry for each handler.
     """
 
     name: str
@@ -60,9 +61,10 @@ class Triggers:
         reads_withheld: bool = False,
         on_removed: Callable[[Removed[Any]], None] | None = None,
     ) -> None:
-        """Add a handler that causes a run for the `keys` of each object that changes.
+        """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
-        `keys` gets the object as the cache has it, and `changed` what users get.
+        `keys` receives the object as the cache stores it. `changed` receives the model's instance if there is a
+        model.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
@@ -75,7 +77,7 @@ class Triggers:
                 return False
             try:
                 return bool(changed(instance_of(old)) == changed(instance_of(new)))
-            except Exception as error:  # noqa: BLE001 - the author's function
+            except Exception as error:  # noqa: BLE001 - the caller's function
                 log(error, "the function `changed` failed for %s, which counts as a change", new)
                 return False
 
@@ -89,8 +91,9 @@ class Triggers:
                 try:
                     for key in _no_string(keys(obj)):
                         self._changed(key, change, states[-1])
-                except Exception as error:  # noqa: BLE001 - the author's function; the others go on
-                    # Caches sync in any order, and the function may read another one. `run` begins with every object.
+                except Exception as error:  # noqa: BLE001 - the caller's function; the others go on
+                    # `keys` may read another cache that has not synced yet. That is harmless before the controller
+                    # starts, because it then enqueues every key. After the start, every key has to be enqueued again.
                     if isinstance(error, NotSyncedError):
                         self.held.missed_change |= self.is_started()
                     else:
@@ -100,7 +103,9 @@ class Triggers:
         self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
 
     def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
-        """Something that matters for a key has changed."""
+        """Enqueue a key. If it is being reconciled, record the change instead, since it may be that reconcile's own
+        write.
+        """
         run = self.runs.get(key)
         if run is None:
             initial = isinstance(change, Added) and change.initial
@@ -112,7 +117,7 @@ class Triggers:
 
 
 def require_all_objects(informer: SharedInformer[Any]) -> None:
-    """Refuse a shard where it would lose changes: another replica would hear of them, which does not have the object they matter for."""
+    """Reject a sharded informer as a trigger, because a change could reach a replica without the affected object."""
     if informer.shard is not None:
         raise ValueError(
             f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"
@@ -121,10 +126,13 @@ def require_all_objects(informer: SharedInformer[Any]) -> None:
 
 
 def require_whole_objects(informer: SharedInformer[Any]) -> None:
-    """Refuse a `decode` that declares another result than a `KubeObject`. Of any other, only the first object can tell."""
+    """Reject an informer whose `decode` is annotated to return something other than a `KubeObject`.
+
+    Without a conclusive annotation, the mistake is only detected when the first object arrives.
+    """
     result: object = informer.decode
     if not isinstance(result, type):
-        with suppress(Exception):  # none, or hints that cannot be resolved
+        with suppress(Exception):  # There is no `decode`, or its type hints cannot be resolved.
             result = get_type_hints(result).get("return")
     if isinstance(result, type) and result is not Any and KubeObject not in result.__mro__:
         is_general = result is object or isabstract(result) or Protocol in result.__bases__
@@ -133,7 +141,7 @@ def require_whole_objects(informer: SharedInformer[Any]) -> None:
 
 
 def needs_model(informer: SharedInformer[Any]) -> TypeError:
-    """Return the error for an informer that has kept something else than its objects."""
+    """Return the error for a controller whose informer stores the results of `decode` instead of whole objects."""
     return TypeError(
         f"the informer of {informer.name} has a `decode`, which keeps too little of an object for a controller."
         " To get instances of a class, write factory.informer(…, model=YourClass)"
@@ -141,14 +149,20 @@ def needs_model(informer: SharedInformer[Any]) -> TypeError:
 
 
 def _no_string(keys: Iterable[str]) -> Iterable[str]:
-    """Refuse a key in place of a list: each of its letters would be taken for a name. A name of one letter is right so."""
+    """Reject a single string in place of a list of keys, because each letter would be treated as a key.
+
+    A string of one letter is accepted, because iterating over it yields the intended key.
+    """
     if isinstance(keys, str) and len(keys) > 1:
         raise TypeError("it returned a string; return a list of keys, such as [key]")
     return keys
 
 
 def _states(change: Change[Any], *, withheld: bool) -> list[Any]:
-    """The states before and after a change, as far as it has them."""
+    """Return the object's old and new states in a change.
+
+    A quarantined state is only included if `withheld` is true.
+    """
     match change:
         case Updated(old, new, _):
             return [old, new]

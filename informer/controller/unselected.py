@@ -1,6 +1,7 @@
-"""Objects that have left a controller's selection with its finalizer still on them.
+"""Handles objects that stop matching a controller's selectors while they still have its finalizer.
 
-A watch with a selector reports them as deleted. They are not, and without help they hang once they are.
+The watch reports such an "unselected" object as deleted, although it still exists. If it is really deleted later,
+the controller does not notice, and the object is stuck in Terminating.
 """
 
 from __future__ import annotations
@@ -30,20 +31,20 @@ from informer.listerwatcher.protocol import Bookmark, Deleted, Item, ListOptions
 _log = logging.getLogger("informer.controller")
 
 _POLL_SECONDS = 5.0
-"""Seconds until a namespace that was added or removed is noticed."""
+"""The interval between checks for namespaces that were added to or removed from the informer."""
 
 
 @define(eq=False)
 class Unselected:
-    """Knows the keys that may be such objects, and asks the server about them.
+    """Tracks the keys of objects that may be unselected, and checks them against the API server.
 
     Attributes:
-        controller: Its name.
-        informer: That of the controller.
-        add: Puts a key into the controller's queue.
-        finalizers: Its name and its former names; empty while there is none.
-        finalizes: Such objects are followed and finalized. Otherwise each gets a warning.
-        suspects: The uid under each key that the controller has to `read` if its cache does not have it.
+        controller: The controller's name.
+        informer: The controller's informer.
+        add: Adds a key to the controller's work queue.
+        finalizers: The finalizer's current and former names. It is empty if the controller has no finalizer.
+        finalizes: Whether unselected objects are watched and finalized. Otherwise each one only gets a warning.
+        suspects: The UID for each key that the controller must `read` from the server if it is not in the cache.
     """
 
     controller: str
@@ -56,7 +57,11 @@ class Unselected:
     _trackers: dict[Scope[KubeObject], _Tracker] = field(factory=dict, init=False)
 
     def on_removed(self, change: Removed[Any]) -> None:
-        """Note that an object has left the cache. Its last state has the finalizer even if removing that has deleted it."""
+        """Mark an object that has left the cache as a suspect if it may still have the finalizer.
+
+        The last state of a normally deleted object also shows the finalizer, so objects that we finalized are
+        skipped.
+        """
         obj = change.object
         if not (self.finalizers and self.informer.unselected) or self._finalized.pop(obj.key, None) == obj.uid:
             return
@@ -64,21 +69,24 @@ class Unselected:
             self.suspects[obj.key] = obj.uid
 
     def on_finalized(self, obj: KubeObject | QuarantinedObject) -> None:
-        """Note that the controller has removed its finalizer, so that an ordinary deletion costs no request."""
+        """Record that the controller has removed its finalizer, so that the deletion which follows needs no extra
+        request.
+        """
         if self.suspects.get(obj.key) == obj.uid:
             del self.suspects[obj.key]
         elif self.informer.unselected:
             self._finalized[obj.key] = obj.uid
 
     async def read(self, key: str, events: EventRecorder) -> KubeObject | QuarantinedObject | None:
-        """Ask the server about a suspect; returns the object if it is to be finalized now.
+        """Fetch a suspect from the server. Return the object if it must be finalized now, and otherwise None.
 
         Raises:
-            InformerError: The request failed, and the key is still a suspect.
+            InformerError: The request failed. The key remains a suspect.
         """
         assert self.informer.unselected is not None
         namespace, _, name = key.rpartition("/")
-        uid = self.suspects.pop(key)  # first, since the key may become a suspect again during the request
+        # Remove the key before the request, because it may become a suspect again meanwhile.
+        uid = self.suspects.pop(key)
         scope = self.informer.scopes.get("") or self.informer.scopes.get(namespace)
         if scope is None:
             return None
@@ -98,7 +106,7 @@ class Unselected:
             if tracker := self._trackers.get(scope):
                 tracker.wake()
             return None
-        self.suspects[key] = obj.uid  # until it is finalized
+        self.suspects[key] = obj.uid  # The object remains a suspect until it has been finalized.
         return obj
 
     def _warn(self, obj: KubeObject | QuarantinedObject, events: EventRecorder) -> None:
@@ -112,7 +120,9 @@ class Unselected:
         events.record(self.informer.resource, obj, "Unselected", text, warning=True)
 
     async def run(self) -> None:
-        """Keep a tracker running for each scope that is synced, until cancelled."""
+        """Run a `_Tracker` for each synced scope if unselected objects are to be finalized. This runs until it is
+        cancelled.
+        """
         running: dict[Scope[KubeObject], asyncio.Task[None]] = {}
         async with TaskGroup() as tasks:
             while self.informer.unselected:
@@ -127,21 +137,23 @@ class Unselected:
 
 
 class _NoneLeftError(Exception):
-    """Ends a tracker's reflector."""
+    """Raised to stop a tracker's reflector when no unselected object has the finalizer."""
 
 
 @define(eq=False)
 class _Tracker:
-    """Lists the metadata of a scope without its selectors, and watches it while an unselected object has the finalizer.
+    """Lists a scope's metadata without the selectors, and keeps watching while any unselected object has the finalizer.
 
-    It is the store of its own reflector, and keeps no objects. It reports them at once, since the controller asks the
-    server before it acts.
+    The tracker acts as the store of its own reflector, but keeps no objects. It enqueues a terminating object
+    without waiting for the list to finish, which is safe because the controller reads the object from the server
+    before acting.
     """
 
     owner: Unselected
     scope: Scope[KubeObject]
     unidentifiable: int = 0
-    # What was last reported of each unselected object. A finalizer's own writes to the status must not cause another run.
+    # The last seen UID, deletion timestamp and generation of each unselected object. Only a change to these enqueues
+    # the key, so that the finalizer's own status writes do not trigger it again.
     _known: dict[str, object] = Factory(dict)
     _unlisted: set[str] = Factory(set)
     _wanted: asyncio.Event = Factory(asyncio.Event)
@@ -149,7 +161,8 @@ class _Tracker:
     async def run(self, namespace: str) -> None:
         assert self.owner.informer.unselected is not None
         source, name = self.owner.informer.unselected(namespace, ""), f"{self.scope.name} without its selectors"
-        limiter = Limiter()  # one for all: a label that comes and goes must not cause a list each time
+        # All the reflectors share one rate limiter, so that a flapping label cannot cause a flood of lists.
+        limiter = Limiter()
         while True:
             connection = ConnectionStatus(asyncio.get_running_loop().time, deadline=math.inf)
             with suppress(_NoneLeftError):
@@ -159,7 +172,9 @@ class _Tracker:
             await self._wanted.wait()
 
     def wake(self) -> None:
-        """List again before it rests: an object has left the cache, and a watch may not have seen that yet."""
+        """Request another list when the tracker is next idle, because its watch may have missed a newly unselected
+        object.
+        """
         self._wanted.set()
 
     def collect(self) -> _Tracker:

@@ -1,19 +1,19 @@
-"""A queue of keys to work on: each key is in it at most once and with at most one worker, and comes again after a failure.
+"""A work queue with deduplication, priorities, delays and exponential backoff.
 
-Works alone:
+The queue can be used without a `Manager`:
 
 >>> import asyncio
 >>> from informer.controller import WorkQueue
 >>> async def main() -> None:
 ...     queue: WorkQueue[str] = WorkQueue()
 ...     queue.add("shop/web")
-...     queue.add("shop/web")  # it is waiting already
+...     queue.add("shop/web")  # no effect: the key is already queued
 ...     while item := await queue.get():
 ...         try:
 ...             print("working on", item.key)
 ...             result = None
 ...         except Exception as error:
-...             result = error  # comes again after a delay
+...             result = error  # retried with backoff
 ...         queue.done(item, result)
 ...         if not queue:
 ...             queue.shut_down()
@@ -42,23 +42,24 @@ from informer.core._aio import TimeSlice
 K = TypeVar("K", bound=Hashable)
 
 _OLDEST_EVERY = 5
-"""Every so many keys, the one that has waited longest is handed out, whatever its priority."""
+"""To prevent starvation, every n-th `get` returns the key that has waited longest, whatever its priority."""
 _BATCH = 32
-"""So many delayed keys are queued in one go, or 100,000 that are due together would stop the loop for 0.1 s."""
+"""The number of due keys that are moved to the queue at a time. Moving 100,000 would block the event loop for 0.1 s."""
 
 
 @frozen(kw_only=True)
 class Backoff:
-    """The delay after the n-th failure in a row: `initial`, doubled with each further one, at most `maximum`.
+    """Exponential backoff with jitter: the delay starts at `initial`, and doubles after each failure up to `maximum`.
 
     Attributes:
-        initial: Seconds after the first failure, and the shortest time in which any result brings a key back.
-        maximum: The longest delay in seconds, jitter included.
-        jitter: Up to this share of a delay is added at random, so that keys that failed together do not return together.
-        rng: A float in [0, 1) for the jitter.
+        initial: The delay in seconds after the first failure. It is also the minimum delay of any requeue.
+        maximum: The longest delay in seconds, including jitter.
+        jitter: The largest fraction of a delay that is added at random, so that keys which failed together are not
+            retried together.
+        rng: A function that returns a random float in [0, 1) for the jitter.
 
     Raises:
-        ValueError: Not 0 < initial <= maximum, or a negative jitter.
+        ValueError: The values do not satisfy `0 < initial <= maximum`, or `jitter` is negative.
     """
 
     initial: float = 0.2
@@ -73,20 +74,20 @@ class Backoff:
             raise ValueError(f"Backoff.jitter is a share of the delay such as 0.2, not {self.jitter!r}")
 
     def delay(self, failures: int) -> float:
-        """Seconds to wait after so many failures in a row."""
+        """Return the number of seconds to wait after the given number of consecutive failures."""
         delay = self.initial * 2.0 ** min(failures - 1, 1023)  # a larger exponent raises OverflowError
         return min(self.maximum, delay * (1 + self.jitter * self.rng()))
 
 
 @frozen(eq=False)
 class WorkItem(Generic[K]):
-    """A key that one worker holds until `WorkQueue.done`.
+    """A key that `WorkQueue.get` has given to a worker. The worker must return it with `done` or `postpone`.
 
     Attributes:
-        key: What was added.
-        failures: How often it has failed in a row.
-        priority: The one that it was handed out with.
-        queued_seconds: How long it has waited for a worker.
+        key: The key that was added to the queue.
+        failures: The number of consecutive failures of this key so far.
+        priority: The priority that the key had in the queue.
+        queued_seconds: The time for which the key was due before a worker took it.
     """
 
     key: K
@@ -96,18 +97,18 @@ class WorkItem(Generic[K]):
 
 
 class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
-    """A key that is waiting, delayed or held; the queue remembers no other.
+    """The state of a key that is waiting, delayed or being processed. The queue keeps nothing about other keys.
 
-    `gc=False`, because there may be 100,000 and the garbage collector stops the loop to look at each. A key that refers to its
-    queue would therefore never be freed.
+    The class uses `gc=False`, because the garbage collector would block the event loop to visit 100,000 entries. As
+    a result, a key that references its own queue is never freed.
 
     Attributes:
-        due: When the next run was asked for; None while none was asked for.
-        priority: Of the next run.
-        failures: In a row.
-        retry_at: When the run that follows the last failure is due. A change may cause another one before it.
-        item: What the worker has that holds the key.
-        ticket: Its place among the delayed ones; 0 for none.
+        due: The time at which the key should next be processed, or None if that has not been requested.
+        priority: The priority with which the key will next be processed.
+        failures: The number of consecutive failures.
+        retry_at: The time of the retry after the last failure. A change may cause the key to be processed earlier.
+        item: The item that a worker holds while it processes the key.
+        ticket: The entry's ID in `_Delayed`, or 0 if it is not delayed.
     """
 
     key: K
@@ -119,7 +120,9 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
     ticket: int = 0
 
     def request(self, due: float, priority: int) -> None:
-        """Ask for a run. Of several requests the earliest time and the highest priority count."""
+        """Request processing at the time `due`. Multiple requests are merged to the earliest time and the highest
+        priority.
+        """
         if self.due is None:
             self.due, self.priority = due, priority
         else:
@@ -127,15 +130,17 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
 
 
 class WorkQueue(Generic[K]):
-    """Hands out each key once, however often it was added, and never to two workers at a time.
+    """A work queue like client-go's: it deduplicates keys, and never gives one key to two workers at once.
 
-    A key has one entry, waiting or delayed: of two delays the earlier counts, and a plain `add` replaces a delay. So no delay
-    outlives a run, and the result of the run alone says when the next one is due.
+    A key is queued at most once. If it is added with two delays, the earlier one applies, and an `add` without a
+    delay cancels the delay. No pending delay therefore survives `get`: the result that is passed to `done`, and any
+    later `add`, determine when the key is due again.
 
-    It belongs to one event loop and its thread; from another thread, `loop.call_soon_threadsafe(queue.add, key)`.
+    A queue belongs to one event loop and is not thread-safe. From another thread, call
+    `loop.call_soon_threadsafe(queue.add, key)`.
 
     Args:
-        backoff: The delays after failures.
+        backoff: The delays before retrying a key that has failed.
     """
 
     def __init__(self, *, backoff: Backoff = Backoff()) -> None:
@@ -143,25 +148,26 @@ class WorkQueue(Generic[K]):
         self._entries: dict[K, _Entry[K]] = {}
         self._waiting = _Waiting[K]()
         self._delayed = _Delayed[K]()
-        self._available = asyncio.Semaphore(0)  # counts the waiting keys, less those that a `get` was woken for
+        self._available = asyncio.Semaphore(0)  # Counts the waiting keys that no `get` has claimed yet.
         self._timer: asyncio.TimerHandle | None = None
         self._handed_out = 0
         self._time_slice = TimeSlice()
         self._closed = False
 
     def add(self, key: K, /, *, after: float = 0.0, priority: int = 0) -> None:
-        """Ask for a run of this key; after `shut_down` it does nothing.
+        """Add a key to the queue. After `shut_down`, this does nothing.
 
-        A key that is being worked on comes again once the worker is done with it.
+        If a worker is processing the key, it is queued again once that worker is done.
 
         Args:
-            key: What to work on.
-            after: In so many seconds; at once if there are none left.
-            priority: Higher ones go first. Of several requests for one run the highest counts.
+            key: The key, which can be any hashable value.
+            after: The delay in seconds. With zero or a negative delay, the key is due immediately.
+            priority: Keys with a higher priority are returned first. If a queued key is added again, the higher
+                priority applies.
 
         Raises:
             ValueError: The delay is not finite.
-            RuntimeError: Called in a thread without a running event loop.
+            RuntimeError: The calling thread has no running event loop.
         """
         if self._closed:
             return
@@ -174,7 +180,7 @@ class WorkQueue(Generic[K]):
             entry = self._entries[key] = _Entry(key, due, priority)
             self._place(entry, now)
         elif entry.item is not None:
-            entry.request(due, priority)  # `done` sees to the rest
+            entry.request(due, priority)  # A worker has the key, and `done` will queue it again.
         elif entry.ticket:
             self._delayed.remove(entry)
             entry.request(due, priority)
@@ -183,44 +189,51 @@ class WorkQueue(Generic[K]):
             self._waiting.raise_priority(entry, priority)
 
     async def get(self) -> WorkItem[K] | None:
-        """Wait for a key and hold it until `done`; None once the queue was shut down.
+        """Wait for the next key, and reserve it until `done` or `postpone` is called.
 
-        The highest priority goes first, and within one the key that came first; but every fifth time it is the key that has
-        waited longest. Cancelling it loses no key.
+        Keys are returned by priority, and in FIFO order within a priority. To prevent starvation, every fifth call
+        returns the key that has waited longest. Cancelling this call never loses a key.
+
+        Returns:
+            The item to process, or None once the queue has been shut down.
         """
-        if self._time_slice.expired():  # workers that find nothing to do never wait for anything else
+        if self._time_slice.expired():  # Workers that never await anything else would otherwise starve the event loop.
             await self._time_slice.yield_to_loop()
         if not self._closed:
             await self._available.acquire()
         if self._closed:
-            self._available.release()  # wakes the next one that waits
+            self._available.release()  # Wake the next waiting `get`, so that it returns too.
             return None
         now = self._now()
         self._handed_out += 1
         entry = self._waiting.pop(oldest=self._handed_out % _OLDEST_EVERY == 0)
         assert entry.due is not None
         if entry.retry_at is not None and entry.retry_at <= now:
-            entry.retry_at = None  # this is the retry
+            entry.retry_at = None  # The backoff has elapsed, so another failure counts.
         item = entry.item = WorkItem(entry.key, entry.failures, entry.priority, now - entry.due)
         entry.due = None
         return item
 
     def done(self, item: WorkItem[K], result: Requeue | BaseException | None, /) -> float | None:
-        """Give a key back; returns the seconds until it is due again, None if it is not.
+        """Release a key after processing it, and requeue it if the result asks for that.
 
         Args:
-            item: As `get` returned it.
-            result: An exception is a failure, after which the key comes again with a growing delay, or that of a
-                `RetryError`. Anything else ends the row of failures: None and `Requeue.DONE` ask for nothing, `Requeue.NOW` and `Requeue.after` for another run, though
-                not before `Backoff.initial`.
+            item: The item that `get` returned.
+            result: An exception counts as a failure, and requeues the key with exponential backoff or with the delay
+                of a `RetryError`. Any other result resets the failure count. None and `Requeue.DONE` do not requeue
+                the key. `Requeue.NOW` and `Requeue.after` do, with a delay of at least `Backoff.initial`.
+
+        Returns:
+            The number of seconds until the key is due again, or None if it is no longer queued.
 
         Raises:
-            ValueError: The key is not held by this item, most often because it was given back before.
-            TypeError: The result is none of these. The key is still held.
+            ValueError: The item does not hold the key, usually because it has already been released.
+            TypeError: `result` has another type. The key remains reserved.
         """
         entry, now = self._held(item), self._now()
         if isinstance(result, BaseException):
-            # If a change came before the retry, it does not count that it fails as well, or busy keys would wait ever longer.
+            # A failure before the scheduled retry, after a change triggered the key early, does not increase the
+            # backoff. Otherwise a frequently changing key would quickly reach the maximum delay.
             if entry.retry_at is None:
                 entry.failures += 1
                 entry.retry_at = now + self._backoff.delay(entry.failures)
@@ -236,10 +249,14 @@ class WorkQueue(Generic[K]):
         return self._release(entry, now)
 
     def postpone(self, item: WorkItem[K], seconds: float, /) -> None:
-        """Give a key back without having worked on it. It keeps its failures, and comes again after the delay or an `add`.
+        """Release a key without processing it, and requeue it with a delay. Its failure count is unchanged.
+
+        Args:
+            item: The item that `get` returned.
+            seconds: The delay. An `add` can make the key due earlier.
 
         Raises:
-            ValueError: The key is not held by this item, or the delay is not finite.
+            ValueError: The item does not hold the key, or the delay is not finite.
         """
         entry = self._held(item)
         self.add(item.key, after=seconds, priority=item.priority)
@@ -263,7 +280,10 @@ class WorkQueue(Generic[K]):
         return entry.due - now
 
     def shut_down(self) -> None:
-        """Forget all keys, take no more, and let every `get` return None. Keys that are held can still be given back."""
+        """Discard all queued keys, ignore new ones, and make every `get` return None.
+
+        Workers can still call `done` for the items that they hold.
+        """
         self._closed = True
         self._entries = {key: entry for key, entry in self._entries.items() if entry.item is not None}
         self._waiting, self._delayed = _Waiting(), _Delayed()
@@ -272,11 +292,11 @@ class WorkQueue(Generic[K]):
         self._available.release()
 
     def __len__(self) -> int:
-        """The number of keys that wait for a worker; delayed ones do not."""
+        """Return the number of keys that are waiting for a worker, not counting delayed keys."""
         return len(self._waiting)
 
     def _now(self) -> float:
-        """The loop's time, once the keys that are due by then are waiting."""
+        """Return the event loop's time, after moving a batch of due keys from `_Delayed` to `_Waiting`."""
         try:
             now = asyncio.get_running_loop().time()
         except RuntimeError:
@@ -311,7 +331,7 @@ class WorkQueue(Generic[K]):
 
 
 class _Waiting(Generic[K]):
-    """The keys that any worker may take, in two orders: by priority and by age."""
+    """The keys that are ready for a worker, ordered both by priority and by age."""
 
     def __init__(self) -> None:
         self._by_age: OrderedDict[K, _Entry[K]] = OrderedDict()
@@ -325,7 +345,7 @@ class _Waiting(Generic[K]):
         self._add_to_level(entry)
 
     def raise_priority(self, entry: _Entry[K], priority: int) -> None:
-        """Put it behind the others of that priority. It stays as old as it is."""
+        """Move an entry to the back of a higher priority level. Its position in the order by age does not change."""
         self._remove_from_level(entry)
         entry.priority = priority
         self._add_to_level(entry)
@@ -351,9 +371,10 @@ class _Waiting(Generic[K]):
 
 
 class _Delayed(Generic[K]):
-    """The keys that are due later.
+    """The keys that are due in the future, in a heap ordered by time.
 
-    A heap of numbers alone: one that was removed stays in it for a while, and holds neither the key nor the garbage collector.
+    The heap contains only times and ticket numbers. A removed key leaves its ticket in the heap for a while, but
+    that neither keeps the key alive nor gives the garbage collector anything to visit.
     """
 
     def __init__(self) -> None:
@@ -363,7 +384,7 @@ class _Delayed(Generic[K]):
 
     @property
     def next_due(self) -> float | None:
-        """The time of the next look; perhaps for a key that was removed."""
+        """The earliest time in the heap, which may belong to a key that has since been removed."""
         return self._heap[0][0] if self._heap else None
 
     def add(self, entry: _Entry[K]) -> None:
@@ -380,7 +401,7 @@ class _Delayed(Generic[K]):
             heapq.heapify(self._heap)
 
     def take_due(self, now: float) -> Iterator[_Entry[K]]:
-        """Remove the first ones that are due."""
+        """Remove and yield up to `_BATCH` entries that are due."""
         for _ in range(_BATCH):
             if not self._heap or self._heap[0][0] > now:
                 return

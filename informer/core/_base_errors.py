@@ -1,4 +1,4 @@
-"""The exceptions that `quarantined` needs. Import them from `errors`, which stands above it for `QuarantinedError`."""
+"""The exceptions that `quarantined.py` needs. They live here to avoid an import cycle; import them from `errors.py`."""
 
 from __future__ import annotations
 
@@ -7,15 +7,22 @@ from typing import Any
 
 
 class InformerError(Exception):
-    """Base of everything this library raises on purpose, apart from ValueError and TypeError for misuse."""
+    """The base class of the errors that informers, clients and leader election raise.
+
+    Invalid arguments raise the built-in `ValueError` or `TypeError` instead.
+    """
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # An exception's own way would call `__init__` with the message, which several of these do not take.
+        # By default, unpickling calls `__init__` with the message, but several subclasses take other arguments.
         return copyreg.__newobj__, (type(self), *self.args), self.__dict__  # type: ignore[attr-defined]  # not in typeshed
 
 
 class ContentNotKeptError(InformerError):
-    """The bytes of a quarantined object are not in memory, so `to_dict()` has nothing to read; ask the server."""
+    """The content of a quarantined object was not kept in memory, so `to_dict()` cannot return it.
+
+    This happens if the resource is sensitive, or if the quarantine has exceeded `max_bytes`. Read the object from
+    the API server instead.
+    """
 
     def __init__(self, key: str, *, sensitive: bool) -> None:
         why = "its resource is sensitive" if sensitive else "the quarantine is over its max_bytes"

@@ -1,4 +1,4 @@
-"""The exceptions users see, what the API server's refusals mean, and how errors of a user's function are logged."""
+"""The public exceptions, the rule for interpreting a 404, and the logging of exceptions from the caller's functions."""
 
 from __future__ import annotations
 
@@ -21,10 +21,11 @@ if TYPE_CHECKING:
 
 
 def error_for_log(error: BaseException, *, sensitive: bool) -> BaseException:
-    """The exception to hand to a logger as `exc_info`.
+    """Return the exception to pass to a logger as `exc_info`.
 
-    For a sensitive resource it is another one, which tells the type of the first and where it was raised, and nothing else:
-    a message may quote a Secret, and so may the local variables that Rich and Sentry print with a traceback.
+    For a sensitive resource, this is a substitute that only gives the original's type and where it was raised. The
+    original's message may quote a Secret, and so may the local variables that Rich and Sentry print with a
+    traceback.
     """
     if not sensitive:
         return error
@@ -35,12 +36,14 @@ def error_for_log(error: BaseException, *, sensitive: bool) -> BaseException:
 
 @define(eq=False)
 class ErrorLog:
-    """Logs the errors of a user's function: the first of each cause with its traceback, then the 10th, the 100th, ...
+    """A rate-limited log for the exceptions that one of the caller's functions raises.
 
-    One bug fails for every object, and 5,000 tracebacks would hide it. A cause is a type of error and a line of code.
+    One bug often fails for every object, and 5,000 identical tracebacks would flood the log. Exceptions are
+    therefore grouped by their type and the line that raised them. The first of a group is logged with its traceback,
+    and the 10th, 100th and so on are logged as one line with the count.
 
     Attributes:
-        sensitive: log no values of objects.
+        sensitive: Whether to hide exception messages, because they may quote values of objects.
     """
 
     logger: logging.Logger
@@ -48,7 +51,7 @@ class ErrorLog:
     _times: Counter[tuple[str, str]] = field(factory=Counter, init=False)
 
     def error(self, error: BaseException, message: str, *args: object, extra: Mapping[str, object]) -> None:
-        """Log an error, or only count it."""
+        """Count an exception, and log it if it is the 1st, 10th, 100th and so on of its group."""
         cause = (type(error).__qualname__, _origin(error))
         self._times[cause] += 1
         times = self._times[cause]
@@ -61,7 +64,7 @@ class ErrorLog:
 
 
 def _origin(error: BaseException) -> str:
-    """The file and line that raised an error."""
+    """Return the file name and line number at which an exception was raised."""
     trace = error.__traceback__
     while trace is not None and trace.tb_next is not None:
         trace = trace.tb_next
@@ -69,14 +72,17 @@ def _origin(error: BaseException) -> str:
 
 
 class ApiError(InformerError):
-    """The API server, or something before it, did not answer as asked.
+    """A request to the API server failed, or its response could not be used.
+
+    The error may also come from the network, or from a proxy in front of the server.
 
     Attributes:
-        status: HTTP status, or the code of a Status inside a stream; 0 when there was no answer at all.
-        reason: the machine-readable reason, such as `Expired` or `Forbidden`; may be empty.
-        message: the server's text, shortened.
-        causes: `details.causes` of the Status.
-        retry_after: seconds the server asks to wait, None when it does not.
+        status: The HTTP status code, or the code of a `Status` inside a watch stream. It is 0 if there is no such
+            code, for example after a timeout.
+        reason: The machine-readable reason, such as `Expired` or `Forbidden`. It may be empty.
+        message: The request and the server's message, which is truncated if it is long.
+        causes: The `details.causes` of the `Status`.
+        retry_after: The number of seconds that the server asked the client to wait, or None.
     """
 
     # What `is_gone` needs to know about a 404. The defaults apply to an error that was constructed directly.
@@ -106,14 +112,15 @@ class ApiError(InformerError):
 
     @property
     def expired(self) -> bool:
-        """The resource version or the continue token is too old: 410, as a status or inside a stream."""
+        """Whether the resource version or continue token is too old (410 Gone), so that the client must list again."""
         return self.status == 410 or self.reason in {"Expired", "Gone"}
 
     @property
     def version_too_large(self) -> bool:
-        """The version asked for is ahead of the server, in the three wordings servers have used since 1.17.
+        """Whether the requested resource version is newer than the server's own.
 
-        A plain 504 (reason Timeout alone, or a proxy's page) is not that (kubernetes#91073, #107133).
+        All three forms that servers have used since Kubernetes 1.17 are recognized. An ordinary 504, such as a
+        proxy's, does not count (kubernetes#91073, #107133).
         """
         wording = "Too large resource version"
         return any(
@@ -129,9 +136,9 @@ _NAME_NOT_FOUND = re.compile(r'"([^"]+)" not found')
 def is_gone(error: ApiError, name: str | None = None) -> bool:
     """Return whether an error means that the requested object does not exist. Every such decision uses this function.
 
-    The status code is not enough. A proxy that has lost its route also responds with 404, and so does an API server that
-    does not serve the resource, for example just after it has started. Mistaking those for a deletion would remove a
-    finalizer or finish a drain while the object still exists. A 404 therefore counts only if:
+    The status code is not enough. A proxy that has lost its route also responds with 404, and so does an API server
+    that does not serve the resource, for example just after it has started. Mistaking those for a deletion would remove
+    a finalizer or finish a drain while the object still exists. A 404 therefore counts only if:
 
     1. its body is a Kubernetes `Status`,
     2. that `Status` is not the API server's generic response to an unknown path, and
@@ -174,46 +181,55 @@ def describe_response(error: ApiError, *, is_status: bool, details_name: str = "
 
 
 def not_served(message: str, *, reason: str = "NotFound") -> ApiError:
-    """Return a 404 error about a missing resource or subresource, which `is_gone` never mistakes for a deleted object."""
+    """Return a 404 error about a missing resource or subresource, for which `is_gone` returns False."""
     return describe_response(ApiError(message, status=404, reason=reason), is_status=False)
 
 
 class ItemTooLargeError(ApiError):
-    """One object, or one line of a watch, is larger than `max_object_bytes`; the message has the key where known."""
+    """An object, or one line of a watch stream, is larger than `max_object_bytes`.
+
+    The message names the object if its name could be read.
+    """
 
 
 class AnswerTooLargeError(ApiError):
-    """The answer to a LIST is larger than 256 MiB, so it was given up.
+    """The response to a list request exceeded 256 MiB and was abandoned.
 
-    A streaming list, or pages of the newest state (`resource_version=""` with a limit), bring the same objects in small parts. With
-    `resource_version="0"` a server ignores the limit.
+    A streaming list or a paginated list (`resource_version=""` with a limit) returns the same objects in small
+    parts. With `resource_version="0"`, the server ignores the limit.
     """
 
 
 class StreamBrokenError(ApiError):
-    """The stream cannot be trusted any more: an event was lost or cannot be told from another. Only a LIST helps."""
+    """A watch event was lost or could not be parsed, so the watch cannot be resumed and the client must list again."""
 
 
 class NotFoundError(InformerError, KeyError):
-    """The cache has no such object, and the server had none at that version: absent, not unreadable."""
+    """The object is not in the cache, because it did not exist at the cache's resource version.
 
-    def __str__(self) -> str:  # KeyError would show the message in quotes
+    This is also a `KeyError`. An object that exists but is invalid raises `QuarantinedError` instead.
+    """
+
+    def __str__(self) -> str:  # KeyError would put the message in quotes.
         return Exception.__str__(self)
 
 
 class NotFollowedError(InformerError, ValueError):
-    """The namespace is none of those that the informer follows: whether the object exists is not known."""
+    """The informer does not watch the requested namespace, so it cannot tell whether the object exists.
+
+    This is also a `ValueError`.
+    """
 
 
 class NotSyncedError(InformerError):
-    """The cache was read before its first sync, when it would answer "not found" to everything."""
+    """The cache was read before its initial sync, when it would wrongly report every object as missing."""
 
 
 class IncompleteError(InformerError):
-    """`require_complete=True`, and something in scope is withheld or cannot be identified.
+    """A read with `require_complete=True` would omit objects, for example because they are quarantined.
 
     Attributes:
-        keys: the withheld keys in scope; empty when the trouble is items without a usable key.
+        keys: The keys of the omitted objects. It is empty if the only omitted objects have no usable name.
     """
 
     def __init__(self, message: str, keys: Sequence[str] = ()) -> None:
@@ -222,11 +238,13 @@ class IncompleteError(InformerError):
 
 
 class QuarantinedError(InformerError):
-    """The object exists on the server but cannot be read. Deliberately no KeyError: `except KeyError: delete()` must
-    not take "unreadable" for "absent".
+    """The object exists on the server, but it is invalid and therefore quarantined.
+
+    This is deliberately not a `KeyError`, so that code which cleans up after a missing object does not run for an
+    invalid one.
 
     Attributes:
-        entry: what is wrong with it, and the commands that fix it.
+        entry: The quarantined object, with its problems and the commands that fix it.
     """
 
     def __init__(self, entry: QuarantinedObject) -> None:
@@ -235,19 +253,25 @@ class QuarantinedError(InformerError):
 
 
 class SyncError(InformerError):
-    """Not synced in time, or refused; the message names each informer that is not synced, and its last error."""
+    """An informer did not sync in time, or the server kept rejecting its requests.
+
+    The message names each informer that has not synced, together with its last error.
+    """
 
 
 class AllObjectsBadError(InformerError):
-    """Every object of a kind is bad, so the fault is probably in a check or in `decode`; the message names it."""
+    """Every object of a resource is invalid, which usually indicates a mistake in a check, the model or `decode`."""
 
 
 class TooManyBadObjectsError(InformerError):
-    """More objects are bad than `max_bad` allows (`max_entries` of a `Quarantine`), so the fault is probably ours and the LIST is refused.
+    """More objects are invalid than `max_bad` allows, so the whole list was rejected.
+
+    This usually indicates a mistake in a check, the model or `decode`. For a `Quarantine` that you construct
+    yourself, the limit is its `max_entries`.
 
     Attributes:
-        count: how many are bad.
-        limit: how many may be.
+        count: The number of invalid objects.
+        limit: The maximum that is allowed.
     """
 
     def __init__(self, count: int, limit: int) -> None:

@@ -31,21 +31,24 @@ LOGGERS = (
     "informer.reflector",
     "informer.store",
 )
-"""Each by itself: a logger's filter does not see the records of its children."""
+"""Every logger of the library. Child loggers are listed too, because a filter does not see their records."""
 
 _server: ContextVar[str] = ContextVar("_server", default="")
 _in_use: dict[object, tuple[str, asyncio.AbstractEventLoop]] = {}
-"""The server of each open `working_for`, in any thread. That of a task which never ends counts until its loop is closed."""
+"""The server and event loop of each active `working_for` block, in any thread.
+
+If a task never finishes, its entry stays here, but it is ignored once its event loop is closed.
+"""
 
 
 def current_server() -> str:
-    """Return the server that this task works for; empty if that is not known."""
+    """Return the address of the API server that the current task works with, or an empty string if it is unknown."""
     return _server.get()
 
 
 @contextmanager
 def working_for(server: str) -> Iterator[None]:
-    """Attribute the log records of a block, and of the tasks that it starts, to a server; to none if that is empty."""
+    """Attribute the log records of a block, and of the tasks that it starts, to an API server, unless that is empty."""
     key = object()
     _in_use[key] = server, asyncio.get_running_loop()
     token = _server.set(server)
@@ -53,11 +56,12 @@ def working_for(server: str) -> Iterator[None]:
         yield
     finally:
         del _in_use[key]
-        with suppress(ValueError):  # the garbage collector closes a coroutine in any context
+        with suppress(ValueError):  # The reset fails if the garbage collector closes the coroutine in another context.
             _server.reset(token)
 
 
 def _name_the_server(record: logging.LogRecord) -> bool:
+    """Set a record's `api_server` field. If the process uses several servers, also prefix the message with it."""
     if server := _server.get():
         record.api_server = server
         if any(other not in {server, ""} and not loop.is_closed() for other, loop in _in_use.copy().values()):

@@ -1,4 +1,4 @@
-"""Which kind of object is meant: group, version and plural, and the API path that follows from them."""
+"""`Resource`, which identifies a kind of object by API group, version and plural, and builds its URL paths."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
-# Kubernetes' own kinds by API group, those of alpha and of removed versions too. A star marks the cluster-scoped ones.
+# The built-in kinds by API group, including those of alpha and removed versions. A star marks a cluster-scoped kind.
 _BUILT_IN = {
     "": "Binding *ComponentStatus ConfigMap Endpoints Event LimitRange *Namespace *Node *PersistentVolume "
     "PersistentVolumeClaim Pod PodTemplate ReplicationController ResourceQuota Secret Service ServiceAccount",
@@ -45,38 +45,35 @@ _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?")
 
 
 def singular(plural: str) -> str:
-    """Return the singular by the rules of English: `policy`, `ingress`, `lease`."""
+    """Return the singular of a plural by the rules of English, such as `policy`, `ingress` or `lease`."""
     return re.sub(r"(?:(?<=ss|sh|ox)e|(?<=status)e)?s$", "", re.sub(r"ies$", "y", plural))
 
 
 def built_in_kind(resource: Resource) -> str:
-    """Return the kind of one of Kubernetes' own resources; empty for any other."""
+    """Return the kind of a built-in resource, or an empty string for any other resource."""
     return _table_entry(resource.group, resource.plural).removeprefix("*")
 
 
 def _table_entry(group: str, plural: str) -> str:
-    names = (singular(plural), plural)  # the kind Endpoints is a plural
+    names = (singular(plural), plural)  # The kind Endpoints is itself a plural.
     return next((entry for entry in _BUILT_IN.get(group, "").split() if entry.removeprefix("*").lower() in names), "")
 
 
 def require_resource(value: object) -> None:
-    """Refuse what is no Resource with what to write instead.
-
-    Raises:
-        TypeError: such as for a name.
-    """
+    """Raise a TypeError that shows what to write instead, unless the value is a `Resource`."""
     if not isinstance(value, Resource):
         raise TypeError(f"a Resource is needed, not {value!r}; Resource.parse('pods.v1') makes one of a name")
 
 
 def require_namespace(value: object) -> None:
-    """Refuse what cannot be the name of one namespace; None and `""` stand for all.
+    """Reject a value that cannot be the name of one namespace. None and `""` stand for all namespaces.
 
-    A server does not: it answers a LIST in `def*` with "no objects", and a cache would call that complete.
+    The API server does not check this. It returns an empty list for a namespace such as `def*`, and the cache would
+    treat that list as complete.
 
     Raises:
-        ValueError: no label of RFC 1123, the only names that the API server gives to namespaces.
-        TypeError: no text, such as a list of names.
+        ValueError: The value is not an RFC 1123 label, which every namespace name is.
+        TypeError: The value is not a string, for example a list of names.
     """
     several = (
         "for several, ask a factory with namespace=['a', 'b'], or make one informer each (docs/howto/namespaces.md)"
@@ -92,20 +89,22 @@ def require_namespace(value: object) -> None:
 
 @frozen(cache_hash=True)
 class Resource:
-    """A kind of object as the API server names it.
+    """An API resource, identified by its group, version and plural.
 
-    Two resources are equal when the server serves them under the same path: `kind` is only a word for people.
+    `informer.resources` has constants for the built-in resources. Two resources are equal if all their attributes
+    except `kind` are equal.
 
     Attributes:
-        group: API group, `""` for the core group.
-        version: API version, such as `v1` or `v1beta1`.
-        plural: the lower-case plural that stands in the path, such as `nodepools`.
-        kind: the kind, such as `NodePool`; may stay empty, nothing depends on it.
-        namespaced: False for cluster-scoped resources.
-        sensitive: True when values must never leave the object (log, quarantine, metrics). Always true for core Secrets.
+        group: The API group, or `""` for the core group.
+        version: The API version, such as `v1` or `v1beta1`.
+        plural: The lower-case plural that appears in URL paths, such as `nodepools`.
+        kind: The kind, such as `NodePool`. It is optional: where a kind is needed, it is looked up by API discovery.
+        namespaced: False for a cluster-scoped resource.
+        sensitive: Whether the objects' values must be kept out of logs, the quarantine and metrics. It is always
+            true for core Secrets.
 
     Raises:
-        ValueError: a part is empty or could not stand in a URL path.
+        ValueError: The version or plural is empty, or a part is not a lower-case name that can appear in a URL path.
     """
 
     group: str
@@ -121,18 +120,21 @@ class Resource:
                 msg = f"{part} {text!r} of a Resource must be a plain lower-case name, such as 'nodepools'"
                 raise ValueError(msg)
         if (self.group, self.plural) == ("", "secrets"):
-            object.__setattr__(self, "sensitive", True)  # core Secrets stay sensitive whatever a caller says
+            object.__setattr__(self, "sensitive", True)  # A caller cannot turn this off for core Secrets.
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read kubectl's full form, `plural.version.group`; the core group is left out: `pods.v1`.
+        """Parse kubectl's fully qualified form `plural.version.group`, such as `deployments.v1.apps` or `pods.v1`.
 
-        Kubernetes' own cluster-scoped resources are recognised. For a cluster-scoped custom resource, use the
-        constructor with `namespaced=False`; also for a version that is not named like `v1` or `v2beta1`, since here
-        `deployments.apps` would be read as a version.
+        Built-in cluster-scoped resources are recognized, and every other resource is assumed to be namespaced. For a
+        cluster-scoped custom resource, use the constructor with `namespaced=False`. Also use the constructor if the
+        version does not look like `v1` or `v2beta1`.
+
+        Args:
+            text: The name. The core group is omitted.
 
         Raises:
-            ValueError: the text has no version; the message shows the form.
+            ValueError: The name has no version, as in `deployments.apps`.
         """
         plural, _, rest = text.partition(".")
         version, _, group = rest.partition(".")
@@ -146,21 +148,23 @@ class Resource:
 
     @property
     def api_version(self) -> str:
-        """The group and version as an object's `apiVersion` has them: `apps/v1`, or `v1` for the core group."""
+        """The `apiVersion` of the resource's objects, such as `apps/v1`, or `v1` for the core group."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     def path(self, namespace: str | None = None, name: str | None = None) -> str:
-        """The URL path of the collection, or of one object when `name` is given.
+        """Return the URL path of the resource's collection, or of one object.
 
-        Without a namespace the path spans all namespaces, as does a cluster-scoped resource's.
+        Args:
+            namespace: The namespace. Omit it for all namespaces, and for a cluster-scoped resource.
+            name: The name of an object. Omit it for the collection.
 
         Raises:
-            ValueError: a namespace for a cluster-scoped resource, or a name that nothing can have.
-            TypeError: a namespace that is no text.
+            ValueError: The namespace or name is invalid, or a namespace is given for a cluster-scoped resource.
+            TypeError: The namespace is not a string.
         """
         require_namespace(namespace)
-        # A URL library would take the others for a step, and a server the path without a name for that of all objects: a DELETE
-        # would delete them all.
+        # URL normalization removes "." and "..", so each of these names would address a collection and not an object. A
+        # DELETE would then delete every object in it.
         if name in {"", ".", ".."}:
             raise ValueError(f"{name!r} is no name of an object")
         if namespace and not self.namespaced:

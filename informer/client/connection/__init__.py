@@ -1,7 +1,9 @@
-"""`informer.connect`: the one place that decides how a cluster is reached.
+"""`connect` and `connect_from_data`, which create an authenticated client for a cluster.
 
-`kubeconfig` turns files into a context. Its cluster gives the `route` and `tls`; its user gives the `identity`, perhaps from an
-`exec_plugin` or from `oidc`. `login` keeps these fresh, and `client` adds them to each request.
+1. `kubeconfig.py` finds a context in the kubeconfig files, or `in_memory.py` in untrusted content.
+2. From the context's cluster, `route.py` derives the server and proxy, and `tls.py` the SSL context.
+3. From the context's user, `identity.py` gets credentials, with the help of `exec_plugin.py` or `oidc.py` if needed.
+4. `login.py` keeps the credentials and certificates up to date, and `client.py` adds them to each request.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 async def connect(
     kubeconfig: str | os.PathLike[str] | None = None, context: str | None = None
 ) -> AsyncIterator[ConnectedClient]:
-    """Open a client for the cluster that kubectl would reach, as the same user. Its credentials are renewed as long as it is open.
+    """Open a client for the cluster and user that kubectl would use, and renew its credentials while it is open.
 
     ```python
     async with informer.connect() as api:
@@ -30,16 +32,16 @@ async def connect(
     ```
 
     Args:
-        kubeconfig: Read this file alone. By default the files of KUBECONFIG, or `~/.kube/config`; if they have no current
-            context, the service account of the pod is used.
-        context: By default the current one.
+        kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
+            `~/.kube/config` are read. If those select no context, the pod's service account is used.
+        context: The name of the context to use. The default is the kubeconfig's `current-context`.
 
     Yields:
-        An `ApiClient` of kubernetes-asyncio with two more attributes: `context` (None for a service account) and `namespace`.
-        It has sent no request yet.
+        A kubernetes-asyncio `ApiClient` with two extra attributes: `context`, which is None for a service account,
+        and `namespace`. It has not contacted the API server yet.
 
     Raises:
-        ConfigError: There is no configuration, or it cannot be used.
+        ConfigError: No configuration was found, or it cannot be used.
     """
     # These imports take 0.3 s and 72 MB, which `import informer` must not pay.
     from informer.client.connection.kubeconfig import find_context  # noqa: PLC0415
@@ -66,8 +68,8 @@ def connect_from_data(
     ```
 
     The kubeconfig is treated as untrusted. By default it cannot run programs or read local files, and its server only
-    receives the credentials that the kubeconfig itself contains. Nothing is written to disk. The kubeconfig still chooses
-    the server and the proxy, so it can direct requests to any address that this process can reach.
+    receives the credentials that the kubeconfig itself contains. Nothing is written to disk. The kubeconfig still
+    chooses the server and the proxy, so it can direct requests to any address that this process can reach.
 
     Args:
         kubeconfig: The kubeconfig's YAML or JSON.
@@ -106,7 +108,8 @@ async def _open_client(find_context: Callable[[], KubeContext]) -> AsyncIterator
             stack.push_async_callback(api.close)
             await api.log_in()
         except ConfigError as error:
-            # Rich and Sentry print the local variables of a traceback, and those below here hold secrets.
+            # Drop the traceback, because Rich and Sentry record local variables, and those of the frames below hold
+            # secrets.
             error.__context__ = None
             raise error.with_traceback(None) from None
         yield api

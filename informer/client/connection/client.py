@@ -1,4 +1,4 @@
-"""kubernetes-asyncio's client over a session that adds a login's credentials to each request."""
+"""A kubernetes-asyncio `ApiClient` whose session adds the current credentials to each request."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from informer.client.http.tracebacks import without_credentials
 
 
 class ConnectedClient(ApiClient):
-    """An `ApiClient` whose credentials stay fresh; see `informer.connect`.
+    """The `ApiClient` that `informer.connect` yields. It renews its own credentials.
 
     Attributes:
-        context: The name of the kubeconfig's context; None for the service account of a pod.
-        namespace: That of the context or the pod, or `default`.
+        context: The name of the kubeconfig context, or None for a pod's service account.
+        namespace: The namespace of the context or the pod, or `default` if there is none.
     """
 
     def __init__(self, context: KubeContext) -> None:
@@ -33,22 +33,23 @@ class ConnectedClient(ApiClient):
         self.namespace = context.namespace
 
     async def log_in(self) -> None:
-        """Get the first credentials."""
+        """Get the initial credentials, and install the session that sends them."""
         rest: Any = self.rest_client
-        await rest.close()  # older versions of the client cannot be told to leave `.netrc` alone
+        await rest.close()  # Replace the default session, which older clients always allow to read `.netrc`.
         await self._login.start()
         rest.pool_manager = Session(self._login, self.configuration.connection_pool_maxsize)
 
     def call_api(self, *args: Any, **kwargs: Any) -> Any:
-        """Send a request as any `ApiClient` does, but leave no credentials in the traceback of an error."""
+        """Send a request like any `ApiClient`, but keep credentials out of the tracebacks of its exceptions."""
         call: Any = super().call_api
-        # Made only once it is awaited: the coroutine of a task that is cancelled before it starts would cause a warning.
+        # The lambda delays creating the inner coroutine. Otherwise a task that is cancelled before it starts would
+        # cause a "never awaited" warning.
         return call(*args, **kwargs) if kwargs.get("async_req") else without_credentials(lambda: call(*args, **kwargs))
 
-    if not TYPE_CHECKING:  # a type checker would accept every attribute
+    if not TYPE_CHECKING:  # Hidden from type checkers, which would otherwise accept any attribute.
 
         def __getattr__(self, name: str) -> Any:
-            if name == "param_serialize":  # the API classes of the official package begin each request with it
+            if name == "param_serialize":  # The official package's API classes call this first in every request.
                 raise AttributeError(
                     "informer.connect() does not serve the API classes of kubernetes.aio;"
                     " import them from kubernetes_asyncio.client"
@@ -56,7 +57,7 @@ class ConnectedClient(ApiClient):
             return object.__getattribute__(self, name)
 
     async def close(self) -> None:
-        """Close all connections, and end the login."""
+        """Close all connections, stop renewing the credentials, and delete any temporary certificate files."""
         try:
             await super().close()
         finally:
@@ -64,10 +65,10 @@ class ConnectedClient(ApiClient):
 
 
 class Session:
-    """Takes the place of the aiohttp session, which every request of an `ApiClient` goes through.
+    """Wraps the aiohttp session through which an `ApiClient` sends every request, and adds the current credentials.
 
-    The SSL context is an argument of each request, and aiohttp pools connections by it. So requests with a new certificate get new
-    connections, and running watches keep theirs.
+    The SSL context is passed with each request, and aiohttp pools connections by SSL context. After a certificate is
+    renewed, new requests therefore get new connections, while running watches keep theirs.
     """
 
     def __init__(self, login: Login, max_connections: int) -> None:
@@ -82,15 +83,18 @@ class Session:
         return getattr(object.__getattribute__(self, "_session"), name)
 
     def with_own_connections(self) -> Session:
-        """Return a new session with the same login."""
+        """Return a session that shares the credentials, but has its own connection pool."""
         return Session(self._login, self._max_connections)
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
-        """Send a request. After an untrusted certificate or a 401 once more, if there is another authority or login by then."""
+        """Send a request. After a certificate error or a 401, retry once if there is a new CA or new credentials by
+        then.
+        """
         login = self._login
         if self._session.closed:
             raise RuntimeError("the client is closed; use it inside of `async with informer.connect()`")
-        # The client has copied the token from its configuration, and it may be about to change. Any other is the caller's own.
+        # Remove the token that the client copied from its configuration, because it may be renewed below. Any other
+        # Authorization header was set by the caller, and is kept.
         headers = dict(headers or {})
         if headers.get("authorization") == login.credentials.authorization:
             del headers["authorization"]
@@ -101,7 +105,8 @@ class Session:
             sent, trusted = login.credentials, login.tls
             try:
                 response = await self._send(method, url, headers, options)
-            except aiohttp.ClientConnectorCertificateError:  # nothing was sent
+            # The handshake failed before anything was sent, so a retry is safe.
+            except aiohttp.ClientConnectorCertificateError:
                 await login.read_files()
                 if login.tls is trusted:
                     raise
@@ -131,10 +136,12 @@ class Session:
             headers.append(("Accept-Encoding", "identity"))
         route: dict[str, Any] = {"proxy": login.proxy}
         if login.tls:
-            if "watch=" not in url:  # from the first byte on, and with any version of aiohttp
+            # Enlarge a list's buffer here, which works from the first byte and with any aiohttp version.
+            if "watch=" not in url:
                 route["read_bufsize"] = READ_AHEAD // 2
             route["ssl"] = login.tls.context
-            if login.proxy and login.proxy.user:  # aiohttp quotes the proxy's address when a tunnel is refused
+            # Move the password to a header, because aiohttp's errors quote the proxy's URL.
+            if login.proxy and login.proxy.user:
                 route["proxy"] = login.proxy.with_user(None)
                 route["proxy_headers"] = {"Proxy-Authorization": basic(login.proxy.user, login.proxy.password)}
         if not redirects.is_ours():

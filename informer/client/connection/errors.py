@@ -1,4 +1,4 @@
-"""The error for everything that is wrong with a kubeconfig, a service account or a login."""
+"""`ConfigError`, for any problem with a kubeconfig, a service account or the credentials."""
 
 from __future__ import annotations
 
@@ -8,18 +8,19 @@ from informer.core.errors import InformerError
 
 
 class ConfigError(InformerError):
-    """The cluster's configuration is missing or cannot be used. One line that names the file, the field and the fix.
+    """The configuration for connecting to the cluster is missing or cannot be used.
 
-    `except ConfigException` of kubernetes-asyncio catches it, too.
+    The message is one line that names the file, the field and the fix. An `except` clause for kubernetes-asyncio's
+    `ConfigException` also catches this error.
     """
 
 
 def config_error(message: str, *also: type[Exception]) -> ConfigError:
-    """Make a `ConfigError` that is caught by an `except` written for kubernetes-asyncio's loader.
+    """Create a `ConfigError` that is also caught by `except` clauses written for kubernetes-asyncio's loader.
 
     Args:
-        message: Is made one printable line.
-        also: The built-in exception that the loader lets through in this case, such as `FileNotFoundError`.
+        message: The message, which is converted to one printable line.
+        also: The built-in exceptions that the loader raises in the same situation, such as `FileNotFoundError`.
     """
     line = " ".join(message.strip().splitlines())
     return _subclass(also)("".join(c if c.isprintable() else ascii(c)[1:-1] for c in line))

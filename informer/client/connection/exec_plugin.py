@@ -1,6 +1,7 @@
-"""Asks the exec plugin of a kubeconfig for credentials.
+"""Runs a kubeconfig's exec credential plugin.
 
-As with kubectl, the plugin writes to this process's stderr: an address to log in at, or why it failed. No error quotes its output.
+As with kubectl, the plugin inherits this process's stderr, where it may print a login URL or the reason for a
+failure. Our errors never quote its stdout, which may contain credentials.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from informer.client.connection.tls import read_authority
 from informer.codec import kube_yaml
 
 SECONDS = 60.0
-"""How long a plugin may take."""
+"""The number of seconds that a plugin may take."""
 SECONDS_AT_A_TERMINAL = 600.0
-"""The same when a person may have to log in."""
+"""The number of seconds that a plugin may take at a terminal, where a person may have to log in."""
 _MAX_OUTPUT_BYTES = 1 << 20
 
 
 class Status(Fields, rename="camel"):
-    """The credentials in a plugin's answer."""
+    """The `status` of the ExecCredential that a plugin prints."""
 
     token: str | None = None
     client_certificate_data: str | None = None
@@ -45,16 +46,18 @@ class _Answer(Fields, rename="camel"):
 
 
 async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
-    """Run a user's plugin, and return its answer.
+    """Run a user's exec plugin, and return the credentials that it prints.
 
     Raises:
-        ConfigError: It cannot be run, fails, takes too long, or gives no credentials.
+        ConfigError: The plugin cannot be started, fails, times out, or prints no credentials.
     """
-    # A whole command line in `command` is a common mistake, and may hold a secret.
+    # Only quote the first word. Putting a whole command line into `command` is a common mistake, and it may contain a
+    # secret.
     program, space, _ = plugin.command.partition(" ")
     what = f"exec command {program}{' ...' if space else ''}"
     interactive = os.isatty(0) and plugin.interactive_mode != "Never"
-    if plugin.interactive_mode == "Always" and not interactive:  # it may still have a token in its cache
+    # Run the plugin anyway, because it may have a cached token.
+    if plugin.interactive_mode == "Always" and not interactive:
         what += " (which needs a terminal: interactiveMode is Always)"
     spec = {"interactive": interactive} | ({"cluster": _describe(cluster)} if plugin.provide_cluster_info else {})
     request = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
@@ -89,6 +92,7 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
 
 
 def _describe(cluster: Cluster) -> dict[str, Any]:
+    """Return the `spec.cluster` that is passed to a plugin with `provideClusterInfo`."""
     authority = read_authority(cluster)
     extensions = (one for one in cluster.extensions or () if isinstance(one, dict))
     own = (one for one in extensions if one.get("name") == "client.authentication.k8s.io/exec")
@@ -104,7 +108,7 @@ def _describe(cluster: Cluster) -> dict[str, Any]:
 
 
 def _decode(output: bytes) -> _Answer:
-    """Read JSON or, as kubectl does, YAML."""
+    """Parse a plugin's output as JSON, or else as YAML, which kubectl also accepts."""
     try:
         return msgspec.json.decode(output, type=_Answer)
     except msgspec.DecodeError:
@@ -112,10 +116,12 @@ def _decode(output: bytes) -> _Answer:
 
 
 async def _run(command: list[str], variables: dict[str, str], interactive: bool) -> tuple[int | None, bytes]:
-    # Not the loop's own subprocesses: uvloop gives them a socket, on which /dev/stdout fails, and refuses two threads at once.
+    # Do not use asyncio's subprocesses. uvloop gives them a socket as stdout, which breaks plugins that open
+    # /dev/stdout, and it cannot spawn from two threads at once.
     process = subprocess.Popen(  # noqa: ASYNC220, S603 - asyncio does the same; the command is the user's own
         command,
-        executable=shutil.which(command[0]),  # as in kubectl, our PATH comes before one in the plugin's `env`
+        # As in kubectl, search our own PATH and not the one in the plugin's `env`.
+        executable=shutil.which(command[0]),
         env=os.environ | variables,
         stdin=None if interactive else subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -126,16 +132,17 @@ async def _run(command: list[str], variables: dict[str, str], interactive: bool)
         if len(output) <= _MAX_OUTPUT_BYTES:
             await _wait(process)
     finally:
-        process.kill()  # if it still runs
+        process.kill()  # This does nothing if the plugin has already exited.
         await _wait(process)
     return process.returncode, output
 
 
 def _read(pipe: IO[bytes]) -> asyncio.Future[bytes]:
-    """Read a pipe in a thread, and close it.
+    """Read a pipe in a daemon thread, and then close it.
 
-    Not `connect_read_pipe`: uvloop closes the descriptor twice, and the second time it may be another thread's. Not an executor:
-    the program's exit would wait for a browser that the plugin has started.
+    `connect_read_pipe` is unsafe, because uvloop closes the descriptor twice, and another thread may have reused it
+    in between. An executor is unsuitable, because the program could not exit while a browser that the plugin started
+    keeps the pipe open.
     """
     output: Future[bytes] = Future()
     output.set_running_or_notify_cancel()

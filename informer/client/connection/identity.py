@@ -1,4 +1,4 @@
-"""From a kubeconfig's user to what its requests carry: a token, a certificate, and the headers of impersonation."""
+"""Derives the credentials and impersonation headers of a request from a kubeconfig's user."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from informer.client.connection.tokens import basic, bearer
 
 @frozen
 class Credentials:
-    """The proof of a user's identity.
+    """The token and client certificate that authenticate a user.
 
     Attributes:
-        authorization: The value of that header; may be empty.
-        expires: In seconds since 1970.
-        from_plugin: They are an exec plugin's answer, which counts until it expires or is refused.
+        authorization: The value of the Authorization header, or an empty string.
+        expires: The expiry time as a Unix timestamp.
+        from_plugin: Whether an exec plugin supplied them. They are then reused until they expire or are rejected.
     """
 
     authorization: str = field(default="", repr=False)
@@ -35,13 +35,13 @@ class Credentials:
 
 
 async def fetch_credentials(user: User, cluster: Cluster, *, ahead: float = 0) -> Credentials:
-    """Return a user's credentials. Of several kinds those count that kubectl sends: a plugin is asked only if there are no others.
+    """Return a user's credentials, with kubectl's precedence: an exec plugin only runs if there are no others.
 
-    `user` keeps the state from one call to the next, such as the refresh token of an `auth-provider`. An OIDC token is renewed
-    `ahead` seconds before it has to be.
+    `user` is modified to carry state to the next call, such as the refresh token of an `auth-provider`. An OIDC
+    token is renewed if it is due within `ahead` seconds.
 
     Raises:
-        ConfigError: A file or a plugin fails.
+        ConfigError: A file cannot be read, or a plugin or auth provider fails.
     """
     server = find_server(cluster)
     certificate = key = None
@@ -90,7 +90,8 @@ def _from_plugin(user: User, status: exec_plugin.Status) -> Credentials:
         key = Pem(user, "clientKeyData", status.client_key_data.encode())
     authorization = bearer(user, "the exec plugin's token", status.token) if status.token else ""
     until = status.expiration_timestamp
-    expires = until.timestamp() if until and until.year > 1 else math.inf  # the year 1 is Go's "not set"
+    # The year 1 is Go's zero time, which means "not set".
+    expires = until.timestamp() if until and until.year > 1 else math.inf
     return Credentials(authorization, certificate, key, expires, from_plugin=True)
 
 
@@ -103,13 +104,16 @@ def _read_token(user: User) -> str:
             if not user.token:
                 raise
         else:
-            user.token = None  # it stands in only until the file has been read once
+            user.token = None  # The inline token is only a fallback until the file has been read once.
             return authorization
     return bearer(user, "token", user.token or "")
 
 
 async def _ask_gcloud(user: User, provider: dict[str, Any]) -> str:
-    """Leave the `gcp` provider to kubernetes-asyncio, which runs `cmd-path`, sends nothing, and keeps the token in `provider`."""
+    """Get a token from the `gcp` auth provider through kubernetes-asyncio's loader.
+
+    The loader runs `cmd-path`, sends no request itself, and caches the token in `provider`.
+    """
     from kubernetes_asyncio import client, config  # noqa: PLC0415 - 0.3 s; the official client has no need of it
 
     settings = client.Configuration()

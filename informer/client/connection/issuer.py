@@ -1,6 +1,7 @@
-"""The two requests that trade a refresh token for new tokens, as client-go sends them.
+"""Exchanges an OIDC refresh token for new tokens, with the same two requests that client-go sends.
 
-kubernetes-asyncio has its own, which verify no certificate. No error quotes an answer: it may repeat a secret.
+kubernetes-asyncio's implementation is not used, because it does not verify the issuer's certificate. Errors never
+quote the issuer's response, which may echo a secret.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _FIXES = {
     "invalid_client": "check client-id and client-secret",
     "unauthorized_client": "check client-id and client-secret",
 }
-"""By the error codes of RFC 6749."""
+"""The advice for each OAuth 2.0 error code (RFC 6749)."""
 
 
 @frozen(repr=False)
@@ -42,7 +43,7 @@ class _Answer:
 
     @property
     def refused(self) -> bool:
-        return self.status >= 300 or bool(self.members.get("error"))  # some providers refuse with 200
+        return self.status >= 300 or bool(self.members.get("error"))  # Some providers report errors with status 200.
 
     def text(self, name: str) -> str:
         value = self.members.get(name)
@@ -50,10 +51,10 @@ class _Answer:
 
 
 async def refresh(user: User, config: Mapping[str, str]) -> dict[str, str]:
-    """Return `id-token` and `refresh-token`, as far as the issuer has sent new ones.
+    """Return the new `id-token` and `refresh-token`. A token that the issuer did not send is omitted.
 
     Raises:
-        ConfigError: The issuer cannot be reached or trusted, or it refuses.
+        ConfigError: The issuer is unreachable or untrusted, or it rejects the request.
     """
     for name in ("refresh-token", "idp-issuer-url", "client-id"):
         if name not in config:
@@ -66,8 +67,9 @@ async def refresh(user: User, config: Mapping[str, str]) -> dict[str, str]:
 
 
 def _trust(user: User, config: Mapping[str, str]) -> ssl.SSLContext:
+    """Return the SSL context that verifies the issuer's certificate."""
     path = config.get(_AUTHORITY)
-    if path and Path(path).is_file():  # kubectl looks for this one file in the working directory
+    if path and Path(path).is_file():  # Unlike other paths, kubectl resolves this one against the working directory.
         path = str(Path(path).absolute())
     authority = read_pem(user, _AUTHORITY, path, config.get(f"{_AUTHORITY}-data"))
     tls = Tls(Cluster(user.title, user.file), authority, None, None)
@@ -91,7 +93,11 @@ class _Issuer:
         return self._parse("the issuer's token_endpoint", answer.text("token_endpoint"))
 
     async def trade(self, endpoint: URL, config: Mapping[str, str]) -> _Answer:
-        """Name the client in a header and, if that is refused, in the form: many providers take only one of the two."""
+        """Redeem the refresh token at the token endpoint.
+
+        Many providers accept the client's credentials in only one place, so send them as basic authentication first,
+        and in the form if that is rejected.
+        """
         form = {"grant_type": "refresh_token", "refresh_token": config["refresh-token"]}
         client, secret = config["client-id"], config.get("client-secret", "")
         answer = first = await self._ask(endpoint, form, basic(quote_plus(client), quote_plus(secret)))
@@ -100,13 +106,13 @@ class _Issuer:
             answer = await self._ask(endpoint, form)
         if not answer.refused:
             return answer
-        # One of the two may only say that the client was named in the wrong way.
+        # Consider both errors, because one of them may only mean that the client's credentials were in the wrong place.
         code = next((code for code in _FIXES if code in (first.text("error"), answer.text("error"))), "")
         problem = f"the issuer {endpoint.origin()} refuses the refresh-token ({code or f'status {answer.status}'})"
         raise self._user.error(f"{problem}; {_FIXES.get(code, 'try later, or log in again')}")
 
     async def _ask(self, url: URL, form: Mapping[str, str] | None = None, authorization: str = "") -> _Answer:
-        """Send a GET, or a POST of a form. Redirects are followed here, since each host may have another proxy."""
+        """Send a GET, or POST a form. Redirects are followed by hand, because each host may need a different proxy."""
         for _ in range(_MAX_REQUESTS):
             answer, location = await self._send(url, form, authorization)
             if not location:
@@ -118,7 +124,7 @@ class _Issuer:
         raise self._user.error(f"the issuer {url.origin()} redirects without an end; check idp-issuer-url")
 
     async def _send(self, url: URL, form: Mapping[str, str] | None, authorization: str) -> tuple[_Answer, str]:
-        """Return the answer, and the target if it is a redirect."""
+        """Send one request. Return the response, and its Location header if it is a redirect."""
         where, proxy = f"the issuer {url.origin()}", route.proxy_of_environment(url)
         if form and url.scheme == "http" and not route.is_loopback(url):
             _log.warning("%s", self._user.error(f"{where} gets the refresh-token unencrypted; use https:"))
@@ -153,7 +159,7 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
 
 
 def _members(body: bytes) -> Mapping[str, Any]:
-    """Read JSON or, as some providers answer, a form."""
+    """Parse a response body as JSON, or else as the URL-encoded form that some providers send."""
     try:
         found = json.loads(body)
     except (ValueError, RecursionError):

@@ -1,10 +1,10 @@
-"""From kubeconfig files to one context: the same files, in the same order, as kubectl.
+"""Finds a context in the kubeconfig files, which are merged with the same precedence as in kubectl.
 
-kubernetes-asyncio's loader takes the current context of the last file, which may be another cluster's, and looks for a user's
-certificates beside the cluster's file.
+kubernetes-asyncio's loader is not used, because it takes `current-context` from the last file instead of the first,
+which may select another cluster. It also resolves a user's certificate paths against the cluster's file.
 
-Only the entries that are used are checked, and a value whose meaning is plain is accepted where kubectl demands another type.
-No error quotes the value of a field other than a name or a path: it may be a secret.
+Only the entries that are used are validated, and an unambiguous value is accepted even where kubectl demands another
+type. Errors only quote names and paths, because any other value may be a secret.
 """
 
 from __future__ import annotations
@@ -29,16 +29,18 @@ _log = logging.getLogger("informer.api")
 
 _NAME_KEYS = ("name", "cluster", "user", "namespace", "current-context")
 TEXT_KEYS = (*_NAME_KEYS, "token", "username", "password", "args", "value", "client-id", "client-secret")
-"""These are text even without quotes: `namespace: 2024`, or an AWS account that begins with a zero."""
+"""The fields that are read as strings even if unquoted, as in `namespace: 2024` or an AWS account with a leading zero.
+"""
 _MAX_FILE_BYTES = 16 << 20
 _NO_FILE = ""
-"""Stands for the path of a kubeconfig in memory."""
-# A pipe can be read only once. A second connection would find it empty and, in a pod, go to another cluster.
+"""The placeholder for the path of a kubeconfig in memory."""
+# The content of each pipe that has been read. A pipe can be read only once, so a second `connect` would find it empty.
+# In a pod it would then fall back on the service account, and reach the wrong cluster.
 _pipes: dict[tuple[str, int], bytes] = {}
 
 
 class Fields(msgspec.Struct, rename="kebab"):
-    """A part of a kubeconfig. As in Go, a field that is null or empty is not set, and unknown fields are ignored."""
+    """A section of a kubeconfig. As in Go, a null or empty field counts as unset, and unknown fields are ignored."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}>"
@@ -57,7 +59,7 @@ class Entry(Fields):
 
     @property
     def name(self) -> str:
-        """Its name in the file."""
+        """The entry's name in the kubeconfig."""
         return self.title.partition(" ")[2]
 
     @property
@@ -71,15 +73,15 @@ class Entry(Fields):
         return f"{self.title} in {_source(self.file)}"
 
     def error(self, problem: str, *also: type[Exception]) -> ConfigError:
-        """Make an error that says where to look."""
+        """Create a ConfigError that names this entry and its file."""
         return config_error(f"{self.location}: {problem}", *also)
 
     def resolve(self, path: str) -> str:
-        """Return a path as an absolute one; a relative one starts at the folder of this entry's file."""
+        """Resolve a relative path against the directory of this entry's file, or else the working directory."""
         return os.path.normpath(Path(self.file).parent / path)
 
     def read(self, name: str, path: str) -> bytes:
-        """Read the file that the field `name` points to."""
+        """Read the file at `path`. `name` is the field that contains the path, for error messages."""
         try:
             return _read(self.resolve(path))
         except (OSError, ValueError) as error:
@@ -87,7 +89,7 @@ class Entry(Fields):
 
 
 class Cluster(Entry):
-    """A server, and how to reach and recognise it."""
+    """A `cluster` entry: the server's address, and the settings for reaching and verifying it."""
 
     server: str = ""
     certificate_authority: str | None = None
@@ -105,7 +107,7 @@ class _Variable(Fields):
 
 
 class Plugin(Fields, rename="camel"):
-    """The `exec` of a user."""
+    """The `exec` section of a `user` entry."""
 
     command: str
     api_version: str
@@ -117,7 +119,7 @@ class Plugin(Fields, rename="camel"):
 
 
 class User(Entry):
-    """Credentials, and the user to impersonate with them."""
+    """A `user` entry: the credentials, and optionally an identity to impersonate."""
 
     token: str | None = None
     token_file: str | None = field(default=None, name="tokenFile")
@@ -148,7 +150,7 @@ class _File(Fields):
     contexts: Sequence[Any] = ()
 
     def entries(self, kind: _Kind) -> list[tuple[str, Any]]:
-        """Return the name and the unchecked content of each cluster, user or context."""
+        """Return the name and unvalidated content of each cluster, user or context."""
         items = [item for item in getattr(self, f"{kind}s") if isinstance(item, dict)]
         return [(name, item.get(kind, {})) for item in items if isinstance(name := item.get("name", ""), str)]
 
@@ -160,12 +162,13 @@ _F = TypeVar("_F", bound=Fields)
 
 @frozen
 class KubeContext:
-    """A cluster and one user of it.
+    """A resolved context, with its cluster and user.
 
     Attributes:
-        name: None for the service account of a pod.
-        files: The absolute paths of the kubeconfig's files.
-        missing_user: The context names this user, and no file defines it. kubectl goes on without credentials then.
+        name: The context's name, or None for a pod's service account.
+        files: The absolute paths of the kubeconfig files, which are read again to find renewed credentials.
+        missing_user: The name of the context's user if no file defines it. Like kubectl, we then send no
+            credentials.
     """
 
     name: str | None
@@ -177,13 +180,13 @@ class KubeContext:
 
 
 class Kubeconfig:
-    """Several files as one. The first file that defines a name counts; missing files are skipped.
+    """Several kubeconfig files, merged. The first file that defines a name wins, and missing files are skipped.
 
     Attributes:
-        ignored: Why a file is skipped although it exists.
+        ignored: An error for each file that was skipped because it is not a kubeconfig.
 
     Raises:
-        ConfigError: A file cannot be read; or it is not a kubeconfig, and no other has a current context.
+        ConfigError: A file cannot be read. Or a file is not a kubeconfig, and no other file sets `current-context`.
     """
 
     def __init__(self, paths: Sequence[str]) -> None:
@@ -217,7 +220,7 @@ class Kubeconfig:
         ]
         if (
             self.ignored and not self.current
-        ):  # that file may be meant to have it, and a pod would go to its own cluster
+        ):  # The broken file may be the one that should set it. Ignoring that would connect a pod to its own cluster.
             raise self.ignored[0]
 
     def names(self, kind: _Kind) -> list[str]:
@@ -243,7 +246,7 @@ class Kubeconfig:
         return KubeContext(name, entry.namespace, cluster, user, files, missing_user)
 
     def user(self, name: str) -> User | None:
-        """Return a user, if there is one of that name."""
+        """Return the user with this name, or None."""
         return self._find("user", name, User)
 
     def _find(self, kind: _Kind, name: str, form: type[_E]) -> _E | None:
@@ -274,11 +277,13 @@ def find_context(path: str | None, name: str | None) -> KubeContext:
     if not kubeconfig.files:
         fix = "set KUBECONFIG to the path of one" if path is None else "check the path"
         raise config_error(f"there is no kubeconfig at {os.pathsep.join(map(_show, paths)) or 'an empty path'}; {fix}")
-    return kubeconfig.context(name or "")  # a context may have no name
+    return kubeconfig.context(name or "")  # kubectl accepts a context whose name is empty.
 
 
 def digest(paths: Sequence[str]) -> int:
-    """Return a number that changes with the content of files. It never waits for a pipe, and costs far less than to parse them."""
+    """Return a hash of the files' content, to detect changes without parsing them. Pipes are skipped, as they may
+    block.
+    """
     contents = []
     for path in filter(os.path.isfile, paths):
         with suppress(OSError, ValueError):
@@ -287,7 +292,7 @@ def digest(paths: Sequence[str]) -> int:
 
 
 def default_paths() -> list[str]:
-    """Return the files that kubectl reads when none is named."""
+    """Return the kubeconfig paths that kubectl reads by default."""
     value = os.environ.get("KUBECONFIG") or "~/.kube/config"
     if "\n" in value.strip() or value.startswith(("{", "apiVersion:")):
         raise config_error("KUBECONFIG holds the content of a file; write it to a file, and set KUBECONFIG to its path")
@@ -314,12 +319,12 @@ def _service_account() -> KubeContext:
 
 
 def _load(path: str) -> _File | str | None:
-    """Return a file, or the reason why it is not a kubeconfig; None if it is missing."""
+    """Return a parsed kubeconfig file, the reason why the file is not a kubeconfig, or None if it does not exist."""
     try:
         text = _read(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    except IsADirectoryError as error:  # Docker makes one when it is told to mount a missing file
+    except IsADirectoryError as error:  # Docker creates a directory when it is asked to mount a missing file.
         return error.strerror
     except (OSError, ValueError) as error:
         raise config_error(_cannot_read("the kubeconfig", _show(path), error), _kind(error)) from None
@@ -339,7 +344,7 @@ def _parse(text: bytes | str, source: str) -> _File | str:
 
 
 def _normalize(value: Any, key: str = "") -> Any:
-    """Drop the empty fields, and make text of JSON's numbers. Fields that are only passed on stay as they are."""
+    """Recursively drop empty fields, and convert integers in `TEXT_KEYS` to strings. Opaque sections stay unchanged."""
     if isinstance(value, list):
         return [_normalize(item, key) for item in value]
     if isinstance(value, dict) and key not in ("extensions", "auth-provider", "as-user-extra"):
@@ -349,9 +354,10 @@ def _normalize(value: Any, key: str = "") -> Any:
 
 def _convert(content: Any, form: type[_F], where: str) -> _F:
     try:
-        return msgspec.convert(content, form, strict=False)  # takes "true" in quotes
+        return msgspec.convert(content, form, strict=False)  # Lax mode accepts a quoted "true".
     except (msgspec.ValidationError, ValueError) as error:
-        # Such as "Expected `str | null`, got `int` - at `$.token`": types and fields, never a value.
+        # msgspec's message, such as "Expected `str | null`, got `int` - at `$.token`", names types and fields but never
+        # a value, so it is safe to show.
         problem, _, place = str(error).replace("`", "").replace(" | null", "").partition(" - at $.")
         needs_quotes = problem in {f"Expected str, got {kind}" for kind in ("int", "float", "bool")}
         fix = "put the value in quotes" if needs_quotes else "correct the field"
@@ -378,7 +384,7 @@ def _source(path: str) -> str:
 
 
 def _show(path: str, resolved: str = "") -> str:
-    """Return a path for a message, unless it is probably a key or a token in the wrong field."""
+    """Return a path to quote in a message, or a placeholder if it looks like a key or token in the wrong field."""
     if len(path) > 220 or not path.isprintable() or path.startswith(("{", "eyJ", "LS0t", "sha256~")):
         return "(a value that does not look like a path)"
     return resolved or path

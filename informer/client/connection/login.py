@@ -1,4 +1,4 @@
-"""Keeps the credentials of one context fresh, for all requests of a client."""
+"""Keeps the credentials and certificates of one context up to date, for all requests of a client."""
 
 from __future__ import annotations
 
@@ -24,15 +24,19 @@ from informer.core.tasks import create_task
 _log = logging.getLogger("informer.api")
 
 _FILE_SECONDS = 60.0
-"""Token and certificate files, and the authority in the kubeconfig, are read again after this time."""
+"""The interval at which token files, certificate files and the kubeconfig's CA certificate are read again."""
 _WAIT_SECONDS = 1.0
-"""How long a request waits for a renewal while the old credentials are still valid."""
+"""How long a request waits for a routine renewal before it continues with the old, still valid credentials."""
 
 
 class Login:
-    """The settings of a context, and its credentials at this moment.
+    """The connection settings of a context, and its current credentials.
 
-    A renewal is a task of its own. All requests share it, and one that is cancelled does not end a slow plugin.
+    A renewal runs in its own task, which all waiting requests share. Cancelling a request therefore does not kill a
+    slow exec plugin.
+
+    Throughout this class, `needed` means that the current credentials have expired or were rejected. Otherwise the
+    renewal is a routine check for changed files.
 
     Raises:
         ConfigError: The context cannot be used.
@@ -45,23 +49,23 @@ class Login:
         self.disable_compression = bool(context.cluster.disable_compression)
         self.credentials = Credentials()
         self.tls: Tls | None = None
-        self._attempts = 0  # to replace credentials that have expired or were refused
+        self._attempts = 0  # The number of finished attempts to replace expired or rejected credentials.
         self._closed = False
         self._failure = ""
         self._context = context
         self._configuration = configuration
         self._user_in_file = context.user
-        self._user = copy.deepcopy(context.user)  # `fetch_credentials` writes into it
-        self._cluster = context.cluster  # with the newest authority
+        self._user = copy.deepcopy(context.user)  # A copy, because `fetch_credentials` modifies it.
+        self._cluster = context.cluster  # Updated when the kubeconfig gets a new CA certificate.
         self._digest = digest(context.files)
         self._read_files_at = -math.inf
         self._renewal: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Get the first credentials, and fill in the client's configuration.
+        """Get the initial credentials, and fill in the client's `Configuration`.
 
         Raises:
-            ConfigError: There are none.
+            ConfigError: The credentials or certificates cannot be loaded.
         """
         await self._fetch(needed=False, ahead=0)
         cluster, own = self._context.cluster, self._configuration
@@ -72,31 +76,36 @@ class Login:
         own.verify_ssl = not cluster.insecure_skip_tls_verify
         own.tls_server_name = cluster.tls_server_name
         own.disable_strict_ssl_verification = True
-        # For copies, such as those of `Configuration.set_default`.
+        # Keep copies of the configuration up to date too, such as the one that `Configuration.set_default` makes.
         own.refresh_api_key_hook = lambda other: None if other is own else self._publish(other)
         for warning in self._warnings():
             _log.warning("%s", warning)
 
     async def renew_if_due(self) -> int:
-        """Renew credentials that have expired, and read the files again if it is time. Returns the argument for `renew_refused`."""
+        """Renew expired credentials, or reread the files if that is due.
+
+        Return the count to pass to `renew_refused`.
+        """
         before = self._attempts
         if time.time() >= self.credentials.expires:
             await self._renew(needed=True)
         elif (not self._renewal or self._renewal.done()) and asyncio.get_running_loop().time() >= self._read_files_at:
             await self._renew(needed=False)
-        return before if self._failure else self._attempts  # one request does not run a failing plugin twice
+        # After a failed renewal, return the old count, so that a 401 does not run the failing plugin again for the same
+        # request.
+        return before if self._failure else self._attempts
 
     async def renew_refused(self, attempts: int) -> None:
-        """Renew the credentials after a 401, unless that was tried since the request began."""
+        """Renew the credentials after a 401, unless a renewal has been attempted since the request began."""
         while self._attempts == attempts and not self._closed:
             await self._renew(needed=True)
 
     async def read_files(self) -> None:
-        """Read the files again now: the server's certificate may be of a new authority."""
+        """Reread the files now, because the server's certificate may be signed by a new CA."""
         await self._renew(needed=False)
 
     async def close(self) -> None:
-        """End a renewal that is running, and delete the temporary files."""
+        """Cancel any renewal in progress, and delete the temporary certificate files."""
         self._closed = True
         if self.tls:
             self.tls.close()
@@ -123,7 +132,8 @@ class Login:
 
     async def _try_to_fetch(self, *, needed: bool) -> None:
         try:
-            # While the old token is valid, no request has to wait for a slow issuer: a leader would lose its lease.
+            # A routine check renews an OIDC token early, so that no request has to wait for a slow issuer. Such a wait
+            # could cost a leader its Lease.
             await self._fetch(needed=needed, ahead=0 if needed else 2 * _FILE_SECONDS)
             self._failure = ""
         except ConfigError as error:
@@ -134,7 +144,9 @@ class Login:
             self._attempts += needed
 
     async def _fetch(self, *, needed: bool, ahead: float) -> None:
-        """Replace the credentials: all of them, or after an error none. A plugin is asked again only if that is `needed`."""
+        """Replace the credentials and certificates together, or neither on an error. Only rerun an exec plugin if
+        `needed`.
+        """
         credentials = self.credentials
         self._read_kubeconfig_again(needed=needed)
         if needed or not credentials.from_plugin:
@@ -147,7 +159,7 @@ class Login:
         if (credentials, tls) != (self.credentials, self.tls):
             self.credentials, self.tls = credentials, tls
             self._publish(self._configuration)
-        self.credentials = credentials  # equal ones may expire later
+        self.credentials = credentials  # The comparison above ignores the expiry time, which may have changed.
         self._read_files_at = asyncio.get_running_loop().time() + _FILE_SECONDS
 
     def _read_authority(self) -> Pem | None:
@@ -156,23 +168,28 @@ class Login:
         except ConfigError:
             if self.tls is None:
                 raise
-            return self.tls.pems[0]  # a file that is gone must not keep a token from being renewed
+            return self.tls.pems[0]  # Keep the old CA, so that a missing CA file does not block renewing the token.
 
     def _read_kubeconfig_again(self, *, needed: bool) -> None:
-        """Take a new authority for the same server, and the secrets of a new login if they are `needed` or come with it."""
+        """Pick up a new CA certificate from the kubeconfig, provided that the context still names the same server.
+
+        New credentials in the kubeconfig are also picked up, but only if they are `needed` or the CA has changed
+        too.
+        """
         if not self._context.files:  # A service account, or a kubeconfig in memory.
             return
         before, self._digest = self._digest, digest(self._context.files)
         needed &= not self.credentials.from_plugin
         if before == self._digest and not needed:
             return
-        with suppress(ConfigError):  # the files that it names may still have new ones
+        # If the kubeconfig is broken now, the files that it referred to may still be renewed.
+        with suppress(ConfigError):
             now = Kubeconfig(self._context.files).context(self._context.name)
             if now.cluster.server == self._cluster.server and (self._take_authority(now.cluster) or needed):
                 self._take_secrets(now.user)
 
     def _take_authority(self, cluster: Cluster) -> bool:
-        """Return whether it is a new one. One that cannot be used must not keep a token from being renewed."""
+        """Adopt the cluster's CA certificate if it is new and usable, and return whether it was adopted."""
         fields = {name: getattr(cluster, name) for name in ("certificate_authority", "certificate_authority_data")}
         if not any(fields.values()) or replace(self._cluster, **fields) == self._cluster:
             return False
@@ -186,7 +203,7 @@ class Login:
         return True
 
     def _take_secrets(self, user: User) -> None:
-        """Go on with the entry that the kubeconfig has now, if it is the same person's."""
+        """Adopt the kubeconfig's current user entry, if only its secrets differ and a JWT has the same subject."""
         old = self._user_in_file
         subject = claims(old.token).get("sub") if old.token else oidc.subject(self._user)
         new_subject = claims(user.token).get("sub") if user.token else oidc.subject(user)
@@ -194,10 +211,12 @@ class Login:
             self._user_in_file, self._user = user, copy.deepcopy(user)
 
     def _publish(self, configuration: Any) -> None:
-        """Write the credentials into a configuration, for other clients that are made of it, such as a `WsApiClient`."""
+        """Copy the credentials into a `Configuration`, for other clients that are built from it, such as a
+        `WsApiClient`.
+        """
         configuration.ssl_ca_cert, certificate, key = self.tls.paths if self.tls else (None, None, None)
         if self.impersonation:
-            return  # such a client would not impersonate, and so have the rights of the real user
+            return  # Such a client would not impersonate, so it would act with the real user's permissions.
         configuration.cert_file, configuration.key_file = certificate, key
         configuration.api_key.pop("BearerToken", None)
         if self.credentials.authorization:
@@ -205,6 +224,6 @@ class Login:
 
 
 def _without_secrets(user: User) -> User:
-    """Return the parts of a user that stay the same from one login to the next."""
+    """Return a copy of a user entry without the fields that change when the user logs in again."""
     secrets = ("token", "password", "client_certificate_data", "client_key_data", "auth_provider")
     return replace(user, **dict.fromkeys(secrets))

@@ -1,7 +1,9 @@
-"""The ID token of an OIDC `auth-provider`.
+"""Gets and renews the ID token of an OIDC `auth-provider`.
 
-Many issuers take a refresh token only once. The kubeconfig therefore holds the only valid one, for kubectl and for all other clients
-of that user: a renewal locks the file, reads it again, asks the `issuer`, and stores the answer.
+Many issuers accept each refresh token only once. The kubeconfig must therefore always contain the newest one,
+because kubectl and the user's other programs share it. A renewal locks the file, reads it again, requests new tokens
+(`issuer.py`), and writes them back (`token_storage.py`). For a kubeconfig in memory, the new tokens stay in this
+process.
 """
 
 from __future__ import annotations
@@ -24,11 +26,11 @@ from informer.core.tasks import create_task
 _log = logging.getLogger("informer.api")
 
 _SECONDS = 60.0
-"""How long the issuer may take."""
+"""The number of seconds that the issuer may take."""
 _LAST_SECONDS = 5.0
-"""How long a renewal may go on after it was cancelled."""
+"""The number of seconds for which a renewal may continue after it was cancelled."""
 _EARLY_SECONDS = 10.0
-"""As in client-go, a token is renewed so long before its end."""
+"""A token is renewed this many seconds before it expires, as in client-go."""
 _LOGIN = ("idp-issuer-url", "client-id")
 _TOKENS = ("id-token", "refresh-token")
 _NOT_IN_FILE = "the file lacks this login now"
@@ -36,47 +38,54 @@ _NOT_IN_FILE = "the file lacks this login now"
 
 @define(repr=False)
 class _Chain:
-    """Tokens that this process has traded one for the next.
+    """A series of tokens in which this process has exchanged each refresh token for the next.
 
     Attributes:
-        newest: The only ones that are still valid.
-        problem: Why they are not in the kubeconfig.
+        newest: The latest tokens of the series. The earlier ones may no longer be valid.
+        problem: The reason why the latest tokens could not be written to the kubeconfig, if any.
     """
 
     newest: dict[str, str] = Factory(dict)
     problem: str = ""
 
 
-# By the `_key` of each link, about 100 bytes for a renewal. A file that is read-only, or that was put back, has an old link.
+# Maps the `_key` of every set of tokens, old or new, to its chain, at about 100 bytes for each renewal. This finds the
+# newest tokens if the kubeconfig has old ones, because it is read-only or was restored.
 _chains: dict[int, _Chain] = {}
 
 
 async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
-    """Return a valid ID token, and when to ask again, in seconds since 1970. `user` keeps the newest tokens.
+    """Return a valid ID token, and the Unix time at which to renew it. The newest tokens are stored in `user`.
 
-    A token that is due within `ahead` seconds is renewed already, if there is a refresh token.
+    If there is a refresh token, an ID token that is due within `ahead` seconds is renewed now.
 
     Raises:
-        ConfigError: There is none.
+        ConfigError: No valid ID token could be obtained.
     """
     config = _config(user)
     if "id-token" in config and not claims(config["id-token"]):
         raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again", ValueError)
     until = time.time() + (ahead if "refresh-token" in config else 0)
     chain = _chains.get(_key(user, config))
-    if _due(config) <= until or (chain and chain.problem == _NOT_IN_FILE):  # another program may have been writing it
+    # Also retry storing the tokens if the file lacked this user last time, because another program may have been
+    # rewriting it.
+    if _due(config) <= until or (chain and chain.problem == _NOT_IN_FILE):
         async with token_storage.locked(user.file):
             config = await _renew_to_the_end(user, until)
     return config["id-token"], _due(config)
 
 
 def subject(user: User) -> object:
-    """Return the person that the stored ID token names, if there is one."""
+    """Return the `sub` claim of the user's stored ID token, or None."""
     return _subject(_config(user))
 
 
 async def _renew_to_the_end(user: User, until: float) -> dict[str, str]:
-    """Renew, and delay a cancellation: once the issuer has taken the old refresh token, its answer has the only valid one."""
+    """Renew the tokens, and let the renewal continue briefly after a cancellation.
+
+    Once the issuer has consumed the old refresh token, its response contains the only valid one, which must be
+    stored.
+    """
     renewal = create_task(_renew(user, until), name="renew OIDC tokens")
     try:
         await asyncio.wait([renewal])
@@ -91,7 +100,8 @@ async def _renew_to_the_end(user: User, until: float) -> dict[str, str]:
 
 async def _renew(user: User, until: float) -> dict[str, str]:
     config, in_file = _config(user), _read_again(user)
-    if in_file and _is_same_login(config, in_file):  # another is neither used nor overwritten
+    # The tokens of a different account are neither used nor overwritten.
+    if in_file and _is_same_login(config, in_file):
         config = in_file
     chain = _chains.setdefault(_key(user, config), _Chain())
     config = _keep(user, config | chain.newest)
@@ -116,7 +126,7 @@ async def _renew(user: User, until: float) -> dict[str, str]:
 
 
 async def _store(user: User, chain: _Chain) -> None:
-    """Write the newest tokens into the kubeconfig, if that has older ones of the same chain."""
+    """Write the newest tokens to the kubeconfig, if it contains older tokens of the same chain."""
     if user.in_memory:
         return
     in_file = _read_again(user)
@@ -138,7 +148,7 @@ def _key(user: User, config: Mapping[str, str]) -> int:
 
 
 def _read_again(user: User) -> dict[str, str]:
-    """Return the provider's fields as the kubeconfig has them now."""
+    """Return the auth provider's `config` as the kubeconfig file has it now, or an empty dict if it cannot be read."""
     if user.in_memory:
         return {}
     with suppress(ConfigError):
@@ -167,7 +177,7 @@ def _keep(user: User, config: dict[str, str]) -> dict[str, str]:
 
 
 def _due(config: Mapping[str, str]) -> float:
-    """Return when the ID token must be renewed."""
+    """Return the Unix time at which the ID token must be renewed."""
     if "id-token" not in config:
         return -math.inf
     end = claims(config["id-token"]).get("exp")

@@ -1,7 +1,7 @@
-"""The way to a cluster: its address, and the proxy that a Go program would use for it.
+"""Finds a cluster's URL, and the proxy that a Go program would use to reach it.
 
-aiohttp's own search for a proxy (`trust_env`) also reads `~/.netrc`, whose passwords clash with a token, and knows neither networks
-nor ports in NO_PROXY.
+aiohttp's own proxy detection (`trust_env`) is not used. It also reads `~/.netrc`, whose passwords conflict with a
+bearer token, and it supports neither CIDR ranges nor ports in NO_PROXY.
 """
 
 from __future__ import annotations
@@ -62,18 +62,18 @@ def is_loopback(server: URL) -> bool:
 
 
 def parse_address(text: str, base: URL | None = None) -> URL | None:
-    """Return an address that a request can be sent to, or None. With a `base` it may be relative."""
+    """Parse a URL, and return None if no request could be sent to it. A relative URL is resolved against `base`."""
     text = text.strip()
     with suppress(ValueError, IndexError):
         url = base.join(URL(text)) if base else URL(text)
         if url.scheme and url.host and url.port != 0 and text.isprintable() and " " not in text:
-            url.host.encode("idna")  # as the resolver will
+            url.host.encode("idna")  # Fail here on a host name that the resolver could not encode.
             return url
     return None
 
 
 def _variable(name: str) -> tuple[str, str]:
-    """Return the name and the value of a variable. In Go upper case comes first, in Python lower case."""
+    """Return the name and value of an environment variable. As in Go, the upper-case name takes precedence."""
     name = name.upper() if os.environ.get(name.upper()) else name
     return name, os.environ.get(name, "")
 

@@ -1,4 +1,4 @@
-"""From the certificates of a kubeconfig to an SSL context that accepts the servers that Go accepts."""
+"""Builds an SSL context from a kubeconfig's certificates that accepts the same servers as Go's TLS client."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from informer.client.connection.route import find_server
 
 @frozen
 class Pem:
-    """A certificate or a key.
+    """A certificate or private key in PEM format.
 
     Attributes:
-        entry: The cluster or the user that it belongs to.
-        name: Its field, for errors.
-        path: None unless it is in a file of its own.
+        entry: The cluster or user entry that it belongs to.
+        name: The name of its kubeconfig field, for error messages.
+        path: The path of its file, or None if it does not come from a regular file.
     """
 
     entry: Entry = field(eq=False)
@@ -37,7 +37,7 @@ class Pem:
 
 
 def read_pem(entry: Entry, name: str, path: str | None, data: str | None) -> Pem | None:
-    """Return the content of the field `name`-data, or else of the file in the field `name`."""
+    """Return the PEM in the field `<name>-data`, or else in the file that the field `<name>` names, or else None."""
     if data:
         try:
             return Pem(entry, f"{name}-data", base64.b64decode(data))
@@ -50,15 +50,15 @@ def read_pem(entry: Entry, name: str, path: str | None, data: str | None) -> Pem
 
 
 def read_authority(cluster: Cluster) -> Pem | None:
-    """Return the certificates that the server's must be signed with; None for those of the system."""
+    """Return the cluster's CA certificates, or None if the system's trust store applies."""
     return read_pem(cluster, "certificate-authority", cluster.certificate_authority, cluster.certificate_authority_data)
 
 
 class _Context(ssl.SSLContext):
-    """Applies `tls-server-name`, for which aiohttp before 3.9 has no argument."""
+    """An SSL context that applies `tls-server-name`, because aiohttp before 3.9 has no argument for it."""
 
     names: Mapping[str | None, str] = {}
-    """By host, since an https proxy is verified with the same context, and by its own name."""
+    """The name to verify for each host. An HTTPS proxy uses the same context, and must be verified by its own name."""
 
     def wrap_bio(self, *args: Any, **named: Any) -> ssl.SSLObject:
         host = named.get("server_hostname")
@@ -67,22 +67,24 @@ class _Context(ssl.SSLContext):
 
 
 class Tls:
-    """One set of certificates, ready for use.
+    """An SSL context for one combination of CA certificate, client certificate and key.
 
     Attributes:
-        pems: The authority, the client's certificate and its key.
-        paths: The same as files, for `ssl` and a client's `Configuration`. All are None for a kubeconfig in memory.
-        context: For new connections.
-        close: Deletes those of the files that are temporary.
+        pems: The CA certificate, the client certificate and its key.
+        paths: The same three as file paths, for `ssl` and for a client's `Configuration`. All are None for a
+            kubeconfig in memory.
+        context: The SSL context for new connections.
+        close: A function that deletes the temporary files among `paths`.
     """
 
     def __init__(self, cluster: Cluster, authority: Pem | None, certificate: Pem | None, key: Pem | None) -> None:
         self.pems = (authority, certificate, key)
         self._temporary = ExitStack()
         self.close = weakref.finalize(self, self._temporary.close)
-        # Not `create_default_context`: since Python 3.13 it demands key identifiers, which EKS clusters from before 2020 lack.
+        # Do not use `create_default_context`. Since Python 3.13 it requires key identifiers in certificates, which EKS
+        # clusters from before 2020 lack.
         self.context = _Context(ssl.PROTOCOL_TLS_CLIENT)
-        self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as in Go, the authority need not be a root
+        self.context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # As in Go, the CA need not be a root certificate.
         self._in_memory = cluster.in_memory
         self.paths: list[str | None] = [None, None, None]
         try:
@@ -124,7 +126,8 @@ class Tls:
                 if self._in_memory:
                     certificate_path = pipes.enter_context(_piped(certificate))
                     key_path = pipes.enter_context(_piped(key or certificate))  # One PEM may contain both.
-                # Without a password OpenSSL would ask for one at the terminal, and stop the event loop.
+                # Without a password, OpenSSL would prompt for an encrypted key at the terminal and block the event
+                # loop.
                 self.context.load_cert_chain(str(certificate_path), key_path, password=b"")
         except OSError:
             problem = f"{certificate.name} has no key; set client-key or client-key-data"
@@ -144,12 +147,14 @@ class Tls:
         return str(path)
 
     def _new_file(self, *, secret: bool) -> tuple[int, Path]:
-        """Open a private file. A secret one is in memory where possible, so that a killed process leaves no key behind.
+        """Create a file that only this user can read, and return its descriptor and path.
 
-        Certificates get a unique name: descriptors are reused, and an outdated `Configuration` must not find another user's pair.
+        A private key goes into an in-memory file where possible, so that a killed process leaves no key behind. A
+        certificate always gets a uniquely named file. Descriptor numbers are reused, so otherwise the paths in an
+        outdated `Configuration` could lead to another user's certificate and key.
         """
         if sys.platform == "linux" and secret:
-            with suppress(OSError, AttributeError):  # no /proc, or a Python without memfd_create
+            with suppress(OSError, AttributeError):  # Fall back on a file if /proc or `memfd_create` is unavailable.
                 descriptor = os.memfd_create("informer-key")
                 self._temporary.callback(os.close, descriptor)
                 path = Path("/proc/self/fd").resolve() / str(descriptor)
@@ -185,5 +190,5 @@ def _piped(pem: Pem) -> Iterator[str]:
 
 
 def _delete(path: Path, owner: int) -> None:
-    if os.getpid() == owner:  # a forked child runs its parent's finalizers when it exits
+    if os.getpid() == owner:  # A forked child also runs this finalizer, and must not delete its parent's file.
         path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Writes the new tokens of an `auth-provider` into its kubeconfig, and changes nothing else there."""
+"""Writes the renewed tokens of an `auth-provider` to its kubeconfig, and leaves the rest of the file unchanged."""
 
 from __future__ import annotations
 
@@ -25,21 +25,25 @@ if sys.platform != "win32":
 _RENEWAL_SECONDS = 70.0
 """How long to wait for another client's renewal."""
 _KUBECTL_SECONDS = 2.0
-"""How long to wait for kubectl's lock. It holds that only to write, so an older one is left over from a crash."""
+"""How long to wait for kubectl's lock file. kubectl only holds it while writing, so an older one is from a crash."""
 _NOT_REPLACEABLE = {errno.EBUSY, errno.EACCES, errno.EPERM, errno.EROFS, errno.EXDEV}
 
 
 @asynccontextmanager
 async def locked(path: str) -> AsyncIterator[None]:
-    """Keep other clients of this library, in any process, from renewing at the same time; as far as the system can lock files."""
+    """Lock the kubeconfig, so that no other client of this library, in any process, renews tokens at the same time.
+
+    If the file cannot be locked, the block runs without the lock.
+    """
     with ExitStack() as stack:
 
         def lock() -> None:
             if sys.platform != "win32" and Path(path).is_file():
-                with ExitStack() as attempt:  # opened each time, since the holder replaces the file
+                with ExitStack() as attempt:  # Reopen the file for each attempt, because the lock's holder replaces it.
                     file = attempt.enter_context(Path(path).open("rb"))
                     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    attempt.callback(fcntl.flock, file, fcntl.LOCK_UN)  # a forked child may have it open as well
+                    # Unlock explicitly, because closing is not enough if a forked child also has the file open.
+                    attempt.callback(fcntl.flock, file, fcntl.LOCK_UN)
                     stack.push(attempt.pop_all())
 
         await _try_for(_RENEWAL_SECONDS, lock)
@@ -47,11 +51,14 @@ async def locked(path: str) -> AsyncIterator[None]:
 
 
 async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | None) -> bool:
-    """Set fields of a user's `auth-provider`. False unless its refresh token is still `in_place_of`: a new login may have come.
+    """Write new tokens into a user's `auth-provider`, and return whether they were written.
+
+    Nothing is written unless the file's refresh token still equals `in_place_of`, because the user may have logged
+    in again.
 
     Raises:
         OSError: The file cannot be written.
-        ValueError: It is no longer YAML.
+        ValueError: The file is no longer valid YAML.
     """
     path = _find_writable(user.file)
     with ExitStack() as stack:
@@ -63,7 +70,7 @@ async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | Non
 
         try:
             await _try_for(_KUBECTL_SECONDS, lock_as_kubectl)
-        finally:  # also when this is cancelled: the issuer has taken the old token
+        finally:  # Write even after a cancellation, because the issuer has already consumed the old token.
             content = _with_tokens(path.read_bytes(), user.name, tokens, in_place_of)
             if content is not None:
                 _write(path, content)
@@ -71,7 +78,7 @@ async def store(user: User, tokens: Mapping[str, str], *, in_place_of: str | Non
 
 
 async def _try_for(seconds: float, lock: Callable[[], None]) -> None:
-    """Call `lock` until it succeeds. Go on without if it stays taken, or if there are no such locks."""
+    """Retry `lock` for up to `seconds`. Return without the lock if it stays taken, or if locking is not supported."""
     for _ in range(int(seconds / 0.05)):
         try:
             return lock()
@@ -83,8 +90,9 @@ async def _try_for(seconds: float, lock: Callable[[], None]) -> None:
 
 
 def _find_writable(name: str) -> Path:
-    path = Path(os.path.realpath(name))  # a link stays a link
-    if not (path.is_file() and path.stat().st_mode & 0o222 and os.access(path, os.W_OK)):  # root could write any
+    path = Path(os.path.realpath(name))  # Write to a symlink's target, so that the link is preserved.
+    # The mode bits are checked too, because `os.access` lets root write to a read-only file.
+    if not (path.is_file() and path.stat().st_mode & 0o222 and os.access(path, os.W_OK)):
         raise PermissionError(errno.EACCES, "the file is read-only")
     return path
 
@@ -95,14 +103,15 @@ def _write(path: Path, content: bytes) -> None:
     except OSError as error:
         if error.errno not in _NOT_REPLACEABLE:
             raise
-        # A file that is mounted by itself, is another user's, or lies in a read-only folder. kubectl always writes so.
+        # The file cannot be replaced if it is a bind mount, belongs to another user, or is in a read-only directory.
+        # Overwrite it in place, as kubectl always does.
         with path.open("r+b") as file:
             file.write(content)
             file.truncate()
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Replace a file in one step, by one with the same mode and owner."""
+    """Atomically replace a file's content, keeping its mode and owner."""
     old = path.stat()
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=".informer-")
     new = Path(name)
@@ -120,7 +129,7 @@ def _replace(path: Path, content: bytes) -> None:
 
 
 def _with_tokens(content: bytes, user: str, tokens: Mapping[str, str], in_place_of: str | None) -> bytes | None:
-    """Return a kubeconfig with new tokens; None if it has not the old one."""
+    """Return the kubeconfig's content with the new tokens, or None if it no longer has the old refresh token."""
     document = kube_yaml.load(content, TEXT_KEYS)
     try:
         position = next(n for n, one in enumerate(document["users"]) if isinstance(one, dict) and _is(one, user))
@@ -137,7 +146,8 @@ def _with_tokens(content: bytes, user: str, tokens: Mapping[str, str], in_place_
             text = _set(text, path, name, token)
         if kube_yaml.load(text, TEXT_KEYS) == document:
             return text.encode()
-    # Such as UTF-16, or a token that comes through an alias. The comments are lost then, as they always are with kubectl.
+    # Editing the text in place failed, for example because it is UTF-16 or the token is a YAML alias. Serialize the
+    # whole document instead. That loses the comments, as kubectl always does.
     is_json = content.lstrip().startswith(b"{")
     return (json.dumps(document, indent=2) if is_json else kube_yaml.dump(document)).encode()
 
@@ -147,8 +157,8 @@ def _is(entry: Mapping[str, Any], name: str) -> bool:
 
 
 def _set(text: str, path: tuple[str | int, ...], name: str, token: str) -> str:
-    """Set one member of the mapping at `path`, in the text of YAML or JSON."""
-    if text.startswith("\ufeff"):  # parsers differ in whether they count it
+    """Set the field `name` of the mapping at `path` by editing YAML or JSON text in place."""
+    if text.startswith("\ufeff"):  # Set the byte order mark aside, because parsers differ in whether offsets count it.
         return text[0] + _set(text[1:], path, name, token)
     node: Any = yaml.compose(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
     for step in path:
@@ -157,7 +167,7 @@ def _set(text: str, path: tuple[str | int, ...], name: str, token: str) -> str:
     if name in members:
         value = members[name][1]
         start = value.start_mark.index
-        old = text[start : value.end_mark.index].rstrip()  # a block scalar ends with its line break
+        old = text[start : value.end_mark.index].rstrip()  # The span of a block scalar includes its final line break.
         return text[:start] + (quoted if old else f" {quoted}") + text[start + len(old) :]
     before = members["refresh-token"][0].start_mark
     line_break = "\r\n" if "\r\n" in text else "\n"

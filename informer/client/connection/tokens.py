@@ -1,4 +1,4 @@
-"""Values of the `Authorization` header, and what a token says of itself."""
+"""Builds the values of the `Authorization` header, and reads the claims of a JWT."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def basic(name: str, password: str | None) -> str:
 
 
 def bearer(user: User, source: str, token: str) -> str:
-    """Return the value of a header for a token; `source` names it in a ConfigError."""
+    """Return the header value for a bearer token. If the token is malformed, `source` names it in the ConfigError."""
     token = token.strip()
     if not token or not token.isprintable():
         problem = "holds a line break or a control character" if token else "is empty"
@@ -23,7 +23,7 @@ def bearer(user: User, source: str, token: str) -> str:
 
 
 def claims(token: str) -> dict[str, object]:
-    """Return the claims of a JWT, unverified; none for any other token."""
+    """Return the claims of a JWT without verifying it, or an empty dict for any other token."""
     try:
         found = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
     except (LookupError, ValueError, RecursionError):

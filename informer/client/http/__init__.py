@@ -1,3 +1,3 @@
-"""Sends one request through the caller's client and reads its answer from aiohttp."""
+"""Sends requests through the caller's client, and reads the responses from aiohttp."""
 
 from __future__ import annotations

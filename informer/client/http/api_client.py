@@ -1,6 +1,7 @@
-"""One request through the caller's client, which is kubernetes-asyncio's `ApiClient` or the official package's `kubernetes.aio`.
+"""Sends one request through the caller's `ApiClient`, from kubernetes-asyncio or from the official `kubernetes.aio`.
 
-The two differ in one thing only: the official client serialises a request before it takes it, and wraps the response.
+The only difference between the two is that the official client serializes a request in a separate step, and wraps
+the response.
 """
 
 from __future__ import annotations
@@ -17,21 +18,22 @@ from informer.client.http.server_warnings import log_warnings
 from informer.client.http.tracebacks import without_credentials
 
 AUTH = ("BearerToken",)
-# aiohttp has public names for only some, and older versions lack the last two.
+# The session settings that `_traits` compares. aiohttp exposes only the first publicly, and older versions lack the
+# last two.
 _SESSION_SETTINGS = ("trust_env", "_default_auth", "_default_proxy", "_middlewares")
-# What aiohttp raises, depending on how far it got, when its session is closed before a request has a connection. Replacing the
-# client's certificate closes the session, and so does closing the client, so it is no bug then.
+# aiohttp raises one of these if its session is closed before a request gets a connection. That is not a bug if the
+# client was closed, or if its session was replaced to load a new certificate.
 _SESSION_CLOSED = (AssertionError, AttributeError, RuntimeError)
 
 
 def find_api_client(client: Any) -> Any:
-    """Return the ApiClient that was passed, or the one inside an API object such as `CoreV1Api`.
+    """Return the given `ApiClient`, or the one inside an API object such as `CoreV1Api`.
 
-    Refuses at once what could never work, and not with its first request.
+    A client that could never work is rejected here, instead of failing at its first request.
 
     Raises:
-        TypeError: it is neither, or it is the official package's blocking client.
-        ValueError: it was made before a configuration was loaded, so it has no server.
+        TypeError: The argument is not a client, or it is the official package's synchronous client.
+        ValueError: The client has no server, because it was created before a configuration was loaded.
     """
     for candidate in (client, getattr(client, "api_client", None)):
         serialize = getattr(candidate, "param_serialize", None)
@@ -54,21 +56,22 @@ def find_api_client(client: Any) -> Any:
 
 
 def server_of(api: Any) -> str:
-    """Return the address of a client's server, without a user and a password; empty if the client does not tell."""
+    """Return the URL of a client's server without any user name and password, or an empty string if it is unknown."""
     host = getattr(getattr(api, "configuration", None), "host", None)
     return re.sub(r"(?<=://)[^/]*@", "", host).rstrip("/") if isinstance(host, str) else ""
 
 
 def connected_session(api: Any) -> Any:
-    """Return the session of a client from `informer.connect`; None for any other client."""
+    """Return the session of a client from `informer.connect`, or None for any other client."""
     session = getattr(getattr(api, "rest_client", None), "pool_manager", None)
     return session if hasattr(type(session), "with_own_connections") else None
 
 
 async def with_own_connections(api: Any) -> Any:
-    """Return a copy of a client that shares its settings, headers and credentials, but no connection; `rest_client.close()` ends it.
+    """Return a copy of a client that shares its settings, headers and credentials, but has its own connection pool.
 
-    A client that cannot be copied is returned itself: one that only passes calls on, or whose session the program has made.
+    Close the copy with `rest_client.close()`. If the client cannot be copied, because it is only a wrapper around
+    `call_api` or has a custom session, the client itself is returned.
     """
     if "rest_client" not in getattr(api, "__dict__", {}):
         return api
@@ -88,10 +91,11 @@ async def with_own_connections(api: Any) -> Any:
 
 
 def _traits(session: Any) -> list[object]:
-    """Return what tells a session that a program has made from the one that its client would make.
+    """Return the properties that distinguish a custom aiohttp session from the one that the client creates by default.
 
-    The buffer tells most apart: both clients ask for 2 MiB. Should aiohttp hide that or the TLS settings, every session counts as
-    the program's, and so none is passed by.
+    The read buffer size identifies most custom sessions, because both clients set it to 2 MiB. If a future aiohttp
+    hides the buffer size or the TLS settings, every session is treated as custom, so a custom session is never
+    bypassed.
     """
     connector, unknown = getattr(session, "connector", None), object()
     tls = getattr(connector, "_ssl", unknown)
@@ -117,21 +121,21 @@ async def send(
     body: Any = None,
     sensitive: bool = False,
 ) -> Any:
-    """The aiohttp response whatever its status, unread; it is the caller's to release or close. Only a redirect is none.
+    """Send a request and return the unread aiohttp response, whatever its status. The caller must release or close it.
 
     Args:
-        api: the client.
-        method: `GET`, `POST` ….
-        path: from the server's root, its parts quoted.
-        query: plain text; the client quotes it.
-        headers: beside those of the client.
-        timeout: an `aiohttp.ClientTimeout`, or seconds for the whole request.
-        body: what is sent as JSON.
-        sensitive: warnings that might quote the body are not shown.
+        api: The client.
+        method: The HTTP method.
+        path: The URL path, already percent-encoded.
+        query: The query parameters, which the client encodes.
+        headers: Headers to send in addition to the client's own.
+        timeout: An `aiohttp.ClientTimeout`, or the number of seconds for the whole request.
+        body: The value to send as JSON.
+        sensitive: Whether to hide server warnings that might quote the body.
 
     Raises:
-        RedirectedError: the answer is a redirect, which is not followed.
-        ConnectionResetError: the client got another session meanwhile.
+        RedirectedError: The response is a redirect, which is not followed.
+        ConnectionResetError: The client was closed, or its session was replaced, during the request.
     """
     request: dict[str, Any] = {
         "query_params": list(query.items()),
@@ -164,16 +168,16 @@ async def _call(api: Any, method: str, path: str, request: Mapping[str, Any], ti
 
 
 def _strip_token(api: Any) -> None:
-    """Take the line break off a token that was read from a file. The clients send it along, and no header can hold it."""
+    """Strip the trailing newline from a token that was read from a file. The clients keep it, but headers forbid it."""
     keys = getattr(getattr(api, "configuration", None), "api_key", None)
     if isinstance(keys, dict) and isinstance(token := keys.get("BearerToken"), str) and token != token.rstrip():
         keys["BearerToken"] = token.rstrip()
 
 
 def refusal(error: BaseException) -> tuple[int, Mapping[str, str]] | None:
-    """Status and headers, if this is an answer that a client raised instead of returning it; None for anything else.
+    """Return the status and headers if a client raised this exception for an HTTP response, and otherwise None.
 
-    The official client does so after retries of its own, which `configuration.client_go_retries` switches on.
+    The official client raises after its own retries if `configuration.client_go_retries` is enabled.
     """
     status = getattr(error, "status", None)
     return (status, getattr(error, "headers", None) or {}) if isinstance(status, int) and status else None

@@ -1,7 +1,7 @@
-"""A fresh token after a 401 for a client that a program has made itself. That of `informer.connect` renews its own.
+"""Refreshes the token of a caller's own client after a 401. A client from `informer.connect` refreshes its own.
 
-Inside a pod both clients read the token's file again by themselves. From a kubeconfig they read it once: an exec plugin (EKS, GKE, AKS)
-is never asked again, and after an hour or less the server refuses everything.
+In a pod, both client packages reread the service account token themselves. With a kubeconfig they load the token
+only once and never run the exec plugin (EKS, GKE, AKS) again, so every request fails after an hour or less.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from informer.client.connection.kubeconfig import KubeContext
 
 REFRESH_SECONDS = 60.0
-"""Seconds that a function of the caller may take for a fresh token."""
+"""The number of seconds that the caller's `on_unauthorized` function may take."""
 _HOW_TO = "make the client with informer.connect(), or pass on_unauthorized"
-# One for each client's configuration: many informers hear of a 401 at the same time, and one answer serves them all.
+# One lock for each client configuration. Many informers get a 401 at the same time, and one refresh serves them all.
 _locks: WeakKeyDictionary[Any, asyncio.Lock] = WeakKeyDictionary()
 
 
 class NoFreshTokenError(Exception):
-    """Where a fresh token could come from is not known, or there is none; says why."""
+    """No new token is available. The message says why."""
 
 
 def token_of(api_client: Any) -> str:
-    """Return the token that the client sends, with its `Bearer`; empty when it sends none, or answers a 401 by itself."""
+    """Return the client's `Bearer ...` header value. It is empty if the client has no token or refreshes its own."""
     if connected_session(api_client):
         return ""
     keys = getattr(getattr(api_client, "configuration", None), "api_key", None)
@@ -40,22 +40,26 @@ def token_of(api_client: Any) -> str:
 
 
 def fingerprint(api_client: Any) -> int:
-    """Return a number that changes with the token, and may stand in the variables of a traceback; 0 without a token."""
+    """Return a hash of the client's token, or 0 if it has none.
+
+    Unlike the token, it can safely appear in a traceback.
+    """
     return hash(token_of(api_client))
 
 
 async def refresh(api_client: Any, refused: int) -> None:
-    """Give the client a fresh token from the default kubeconfig, exec plugins included.
+    """Give the client a new token from the default kubeconfig, running its exec plugin if it has one.
 
-    Another identity is worse than none: the one user of that server in the kubeconfig must be beyond doubt, and a token that names its
-    subject is only replaced by one of the same subject.
+    Acting as the wrong user would be worse than failing. So the kubeconfig must have exactly one matching user for
+    the server, and a JWT is only replaced by one with the same subject.
 
     Args:
-        api_client: the caller's client. Without a token, or with a `refresh_api_key_hook`, there is nothing to do here.
-        refused: the `fingerprint` of the token that the server refused. If the client has another by now, another informer was first.
+        api_client: The caller's client. Nothing is done if it has no token, or has a `refresh_api_key_hook`.
+        refused: The `fingerprint` of the token that the server rejected. If the client has a different token by now,
+            another informer has already refreshed it.
 
     Raises:
-        NoFreshTokenError: the token stays as it is.
+        NoFreshTokenError: The token was not replaced.
     """
     configuration: Any = getattr(api_client, "configuration", None)
     if not refused or getattr(configuration, "refresh_api_key_hook", True) is not None:
@@ -74,7 +78,8 @@ async def _fetch_token(server: str, refused: str) -> str:
     from informer.client.connection import identity, kubeconfig, tokens  # noqa: PLC0415 - `import informer` stays quick
 
     context = _find_context(server, refused)
-    # Of several sources the one that the client's loader has taken, which is not kubectl's choice.
+    # If the user has several credentials, pick the one that the client's own loader uses. Its order differs from
+    # kubectl's.
     source = next(name for name in ("auth_provider", "exec", "token", "token_file") if getattr(context.user, name))
     user = kubeconfig.User(context.user.title, context.user.file, **{source: getattr(context.user, source)})
     token = (await identity.fetch_credentials(user, context.cluster)).authorization
@@ -86,10 +91,11 @@ async def _fetch_token(server: str, refused: str) -> str:
 
 
 def _find_context(server: str, refused: str) -> KubeContext:
-    """Return a context with the only user of a server that the refused token can be from."""
+    """Return the context of the only user of this server to whom the rejected token can belong."""
     from informer.client.connection.kubeconfig import Kubeconfig, default_paths  # noqa: PLC0415 - as above
 
-    kubeconfig = Kubeconfig([path for path in default_paths() if Path(path).is_file()])  # the loader has emptied a pipe
+    # Skip pipes, because the client's loader has already consumed them.
+    kubeconfig = Kubeconfig([path for path in default_paths() if Path(path).is_file()])
     by_user = {}
     for name in kubeconfig.names("context"):
         with suppress(ConfigError):

@@ -1,6 +1,6 @@
-"""Tells the reader of an answer that its connection has ended, where aiohttp does not.
+"""Makes a read fail when its connection has ended, in the cases where aiohttp does not.
 
-aiohttp lets the reader wait for ever when its session is closed, or when a chunk of the body is malformed.
+aiohttp leaves the reader waiting forever if the session is closed, or if a chunk of the body is malformed.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ _POLL_SECONDS = 2.0
 
 @contextmanager
 def reported(response: Any) -> Iterator[None]:
-    """Inside the block, reading fails with a `ClientPayloadError` once the connection has ended before the answer."""
+    """Make reads inside the block raise `ClientPayloadError` if the connection ends before the response is complete."""
     connection = getattr(response, "connection", None)
-    if connection is None:  # the answer is complete
+    if connection is None:  # The whole response has already arrived.
         yield
         return
     timer: asyncio.TimerHandle | None = None
@@ -34,12 +34,13 @@ def reported(response: Any) -> Iterator[None]:
         else:
             timer = asyncio.get_running_loop().call_later(_POLL_SECONDS, check)
 
-    # Only aiohttp before 3.12 is polled: a timer for each watch keeps a virtual clock from jumping far.
+    # Poll only with aiohttp before 3.12, which has no `closed` future. A timer for each watch would slow down tests on
+    # a virtual clock.
     closed: asyncio.Future[None] | None = getattr(getattr(connection, "protocol", None), "closed", None)
     if closed is None:
         check()
     else:
-        closed.remove_done_callback(_retrieve)  # of the previous answer on this connection
+        closed.remove_done_callback(_retrieve)  # Left over from the previous response on this connection.
         closed.add_done_callback(_retrieve, context=Context())
         closed.add_done_callback(check)
     try:
@@ -48,14 +49,16 @@ def reported(response: Any) -> Iterator[None]:
         if closed is not None:
             closed.remove_done_callback(check)
             if not (closed.done() or response.content.is_eof()):
-                # It is closed next. TLS fails if more data comes then, and the loop may end before `_retrieve` is called.
+                # The caller is about to close the connection. If more data then arrives, TLS sets an exception on this
+                # future, and the event loop may stop before `_retrieve` consumes it. Resolving the future prevents
+                # that.
                 closed.set_result(None)
         if timer is not None:
             timer.cancel()
 
 
 async def read(reading: Awaitable[T]) -> T:
-    """Await a read of a body. If the connection has just been closed, aiohttp raises a RuntimeError, which is no bug here."""
+    """Await a read of a body, and report aiohttp's RuntimeError for a just-closed connection as a broken connection."""
     try:
         return await reading
     except RuntimeError as error:
@@ -69,6 +72,6 @@ def _broken() -> Exception:
 
 
 def _retrieve(closed: asyncio.Future[None]) -> None:
-    """Keep asyncio from logging the error of an idle connection."""
+    """Consume the exception of an idle connection, so that asyncio does not log it as never retrieved."""
     if not closed.cancelled():
         closed.exception()

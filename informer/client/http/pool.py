@@ -1,10 +1,12 @@
-"""Keeps informers from taking all connections of a client: each watch holds one for minutes, and writes would wait for ever.
+"""Keeps informers from exhausting a client's connection pool, which would make writes wait forever.
 
-Lists and watches do not count against the limit of the client's pool: each raises it by one while it is open. A second pool would
-go round the session, which a program may have set up in its own way, and aiohttp can neither copy a connector nor resize one.
+A watch occupies a connection for minutes. So each list or watch raises the pool's limit by one while it is open. A
+second pool is not an option: it would bypass the session, which the caller may have customized, and aiohttp cannot
+copy a connector.
 
-So `_add` sets a private member of aiohttp, and checks the effect through the public one. Should that stop working, watches leave a
-tenth of the pool free, and further ones fail with the fix.
+aiohttp cannot resize a pool either, so `_add` sets a private attribute and verifies the effect through the public
+one. If that ever stops working, watches leave a tenth of the pool free, and any further watch fails with an error
+that says which limit to raise.
 """
 
 from __future__ import annotations
@@ -21,7 +23,8 @@ from attrs import Factory, define
 from informer.client.http.redirects import session_of
 
 _LISTS_AT_ONCE = 100
-"""For each pool. A watch takes over the connection of its list, so this also paces the TLS handshakes."""
+"""The limit on concurrent lists for each pool. It also paces TLS handshakes, as a watch reuses its list's connection.
+"""
 _PLENTY = 1 << 20
 
 
@@ -36,10 +39,10 @@ _usage: WeakKeyDictionary[Any, _Usage] = WeakKeyDictionary()
 
 @asynccontextmanager
 async def room_for(api: Any, *, watch: bool) -> AsyncIterator[None]:
-    """Make room for one more list or watch; a list may have to wait for others.
+    """Raise the pool's limit for one list or watch. A list may first have to wait for other lists to finish.
 
     Raises:
-        ConnectionError: The pool cannot grow, and has no room for another watch.
+        ConnectionError: The limit cannot be raised, and the pool has no room for another watch.
     """
     connector = _connector(api)
     if not _limits(connector):
@@ -66,10 +69,11 @@ async def room_for(api: Any, *, watch: bool) -> AsyncIterator[None]:
 
 @contextmanager
 def without_queueing(api: Any) -> Iterator[None]:
-    """Let the request that the block begins with pass those that wait for a connection.
+    """Let the first request in the block skip the queue of requests that are waiting for a connection.
 
-    One more is not enough for that, since a pool can be beyond its limit: aiohttp hands out idle connections without counting.
-    The limit is lifted only until the task first waits, so it goes on holding the others back.
+    Raising the limit by one is not enough, because a pool can already exceed its limit: aiohttp reuses idle
+    connections without checking it. So the limit is lifted entirely, but only until the task first yields, which
+    keeps it in force for other requests.
     """
     connector = _connector(api)
     with _raised(connector, 1), ExitStack() as lifted:
@@ -80,7 +84,10 @@ def without_queueing(api: Any) -> Iterator[None]:
 
 @contextmanager
 def _raised(connector: Any, amount: int) -> Iterator[float]:
-    """Raise the limits of a pool inside the block. Yields the lowest one that could not be raised; normally infinity."""
+    """Raise a pool's limits inside the block.
+
+    Yield the lowest limit that could not be raised, or infinity if all were.
+    """
     fixed = math.inf
     with ExitStack() as stack:
         for name, limit in _limits(connector).items():
@@ -92,7 +99,7 @@ def _raised(connector: Any, amount: int) -> Iterator[float]:
 
 
 def _add(connector: Any, name: str, amount: int) -> bool:
-    """Change a limit; returns whether that worked."""
+    """Add `amount` to one of a connector's limits, and return whether that took effect."""
     before: int = getattr(connector, name)
     with suppress(AttributeError):
         if getattr(connector, f"_{name}") == before:
@@ -105,6 +112,6 @@ def _connector(api: Any) -> Any:
 
 
 def _limits(connector: Any) -> dict[str, int]:
-    """Return the limits that are set; 0 means no limit."""
+    """Return the connector's limits by name, without those that are 0 (unlimited)."""
     limits = {name: getattr(connector, name, None) for name in ("limit", "limit_per_host")}
     return {name: limit for name, limit in limits.items() if isinstance(limit, int) and limit}

@@ -1,9 +1,11 @@
-"""No request of ours follows a redirect: what it carries stays with its host, and what stands at the end is no answer.
+"""Prevents the library's requests from following redirects.
 
-aiohttp takes the client's own headers, its certificate and the body along, wherever it is sent. Neither client's `call_api` can
-tell it not to, so the client's session gets one more trace, which aiohttp asks before it follows. It speaks up only in requests of
-ours; others over the same session are as before. The session of `informer.connect` asks `is_ours` instead, since a trace
-costs each request some 40 calls.
+aiohttp would send the client's custom headers, its certificate and the request body to the redirect's target, and
+the target's response would be mistaken for the API server's.
+
+Neither client's `call_api` can disable redirects, so a trace hook is added to the client's session. aiohttp calls it
+before following a redirect. The hook only raises for the library's own requests, and leaves the caller's unchanged.
+The session of `informer.connect` checks `is_ours` instead, because tracing adds about 40 calls to each request.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ _ours: ContextVar[bool] = ContextVar("_ours", default=False)
 
 
 class RedirectedError(Exception):
-    """The answer is a redirect.
+    """The response is a redirect.
 
     Attributes:
-        status: of the answer.
+        status: The HTTP status code of the redirect.
     """
 
     def __init__(self, status: int, target: str) -> None:
@@ -35,17 +37,17 @@ class RedirectedError(Exception):
 
 @contextmanager
 def refused(api: Any) -> Iterator[None]:
-    """A redirect inside the block is an error before anything is sent to its target.
+    """Make a redirect inside the block raise an error before anything is sent to its target.
 
-    An object that only passes `call_api` on has no session to be found, unless it passes `rest_client` on as well. There
-    `require_direct` refuses what comes back, after the fact.
+    This needs the client's session, which a wrapper that only forwards `call_api` does not expose. For such a
+    client, `require_direct` rejects the response after the redirect has been followed.
 
     Raises:
-        RedirectedError: as said.
+        RedirectedError: A request inside the block was redirected.
     """
     session = session_of(api)
     traces = None if hasattr(type(session), "with_own_connections") else getattr(session, "trace_configs", None)
-    # By identity: a new session, such as one made for a new certificate, has none yet.
+    # Check on every request, because the session may have been replaced, for example to load a new certificate.
     if isinstance(traces, list) and not any(map(is_our_trace, traces)):
         traces.append(_trace())
     token = _ours.set(True)
@@ -56,39 +58,36 @@ def refused(api: Any) -> Iterator[None]:
 
 
 def is_our_trace(trace: object) -> bool:
-    """True for the trace that `refused` adds to a session."""
+    """Return whether this is the trace hook that `refused` adds to a session."""
     return trace is _trace()
 
 
 def is_ours() -> bool:
-    """True inside `refused`."""
+    """Return whether the current request is the library's own, that is, whether it is sent inside `refused`."""
     return _ours.get()
 
 
 def refuse(response: Any) -> None:
-    """Close an answer that is a redirect, and raise RedirectedError."""
+    """If the response is a redirect, close it and raise RedirectedError."""
     if response.status in {301, 302, 303, 307, 308}:
         location = response.headers.get("Location") or response.headers.get("URI") or ""
-        response.close()  # older versions of aiohttp would leave it to the garbage collector
+        response.close()  # Older versions of aiohttp would leave this to the garbage collector.
         raise RedirectedError(response.status, _origin(str(response.url), location))
 
 
 def require_direct(response: Any) -> None:
-    """Refuse, and close, what was followed all the same.
-
-    Raises:
-        RedirectedError: the answer comes from where a redirect led.
-    """
+    """If aiohttp has followed a redirect to get this response, close it and raise RedirectedError."""
     if history := getattr(response, "history", ()):
         response.close()
         raise RedirectedError(history[0].status, _origin(str(response.url), ""))
 
 
 def session_of(api: Any) -> Any:
-    """The aiohttp session. The official client makes it with the first request, which would be too late here.
+    """Return the client's aiohttp session, creating it if necessary, or None if the client does not expose one.
 
-    `_create_pool_manager` is there to be overridden, so calling it keeps what a user's subclass does. A client that has
-    another way some day is seen to by `require_direct` in its first request, and by the trace from the second one on.
+    The official client only creates its session during the first request, which is too late to add a hook. Calling
+    its `_create_pool_manager` respects any override in a subclass. If that method ever disappears, `require_direct`
+    covers the first request, and the hook covers all later ones.
     """
     rest = getattr(api, "rest_client", None)
     session = getattr(rest, "pool_manager", None)
@@ -113,7 +112,7 @@ async def _refuse(_session: Any, _context: Any, redirect: Any) -> None:
 
 
 def _origin(here: str, location: str) -> str:
-    """Scheme, host and port: a path and a query may hold a login's secrets, as does what stands before the host."""
+    """Return only the scheme, host and port of a redirect's target, because the rest may contain credentials."""
     try:
         parts = urlsplit(urljoin(here, location))
     except ValueError:

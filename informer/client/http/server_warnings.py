@@ -12,19 +12,20 @@ _log = logging.getLogger("informer.api")
 
 REMEMBERED = 1000
 _CHARACTERS = 1000
-_WARNING = re.compile(r'\b299 \S+ "((?:[^"\\]|\\.)*)"')  # other codes come from HTTP caches
+# Kubernetes uses the code 299. Other codes come from HTTP caches.
+_WARNING = re.compile(r'\b299 \S+ "((?:[^"\\]|\\.)*)"')
 _RESOURCE = re.compile(r"(/api/[^/]+|/apis/[^/]+/[^/]+)(?:/namespaces/[^/]+)?(/[^/]+).*")
 _QUOTES_NO_VALUE = re.compile(r"(unknown|duplicate) field |\S+ \S+ is deprecated")
 
 
 def log_warnings(api: object, method: str, path: str, headers: Mapping[str, str], *, sensitive: bool) -> None:
-    """Log each warning of an answer, once for a client and a resource."""
+    """Log the warnings in a response's headers. Each warning is logged once for each client and resource."""
     if "Warning" not in headers:
         return
     host = getattr(getattr(api, "configuration", None), "host", "")
     for quoted in _WARNING.findall(", ".join(value for name, value in headers.items() if name.lower() == "warning")):
         text = "".join(filter(str.isprintable, re.sub(r"\\(.)", r"\1", quoted[:_CHARACTERS])))
-        if sensitive and not _QUOTES_NO_VALUE.match(text):  # a webhook may say anything
+        if sensitive and not _QUOTES_NO_VALUE.match(text):  # An admission webhook's warning may quote the object.
             text = "(not shown: the resource is sensitive)"
         if next(_times_seen(id(api), host, _RESOURCE.sub(r"\1\2", path), text)) == 0:
             _log.warning("%s %s: the server warns: %s", method, path, text)

@@ -1,4 +1,4 @@
-"""One request whose answer is one object: what a controller, a leader election or an eviction sends."""
+"""Sends a request whose response is read as a whole, as controllers, leader election and evictions do."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ from informer.listerwatcher import timeouts
 _log = logging.getLogger("informer.api")
 
 
-@frozen(repr=False)  # the body may be a Secret
+@frozen(repr=False)  # No repr, because the body may be a Secret.
 class Reply:
-    """The server's answer. `content` is None for a refusal whose body was cut off."""
+    """A response from the server. `content` is None for an error response whose body could not be read completely."""
 
     status: int
     headers: Mapping[str, str]
     content: bytes | None
 
     def checked(self, what: str, *, sensitive: bool = False, path: str = "") -> bytes:
-        """Return the body, or raise the ApiError for a refusal of the request `what`."""
+        """Return the body of a successful response, or raise an ApiError whose message starts with `what`.
+
+        `path` is the request's URL path, which lets `is_gone` check that a 404 is about the requested object.
+        """
         content = self.content or b""
         if 200 <= self.status < 300:
             return content
@@ -44,20 +47,21 @@ async def request(
     query: Mapping[str, str] | None = None,
     sensitive: bool = False,
 ) -> bytes:
-    """Send one request, and once more with a fresh token if the server refuses the old one; returns the body of the answer.
+    """Send a request and return the response body. After a 401, retry once if a new token is available.
 
     Args:
-        api: An `ApiClient` of either client.
-        method: Such as `PATCH`.
-        path: From the server's root.
-        timeout: Seconds until the answer is complete; None inside a time limit of the caller.
-        body: Sent as JSON; bytes as they are, for which the content type must not be one of JSON.
-        content_type: Of the body.
-        query: Plain text.
-        sensitive: An error must not quote what the server says of the object's content.
+        api: An `ApiClient` of either client package.
+        method: The HTTP method.
+        path: The URL path, already percent-encoded.
+        timeout: The number of seconds for the whole response, or None if the caller enforces its own timeout.
+        body: A mapping to send as JSON, or bytes to send unchanged. Bytes need a content type other than JSON,
+            because the clients would serialize them again.
+        content_type: The content type of the body.
+        query: The query parameters, which the client encodes.
+        sensitive: Whether to remove quotations of the object's content from error messages.
 
     Raises:
-        ApiError: The server refused, or did not answer in time.
+        ApiError: The server rejected the request, or did not respond in time.
     """
     what = f"{method} {path}"
     with transport.errors_as_api_error(what, timeout or timeouts.ONE_OBJECT):
@@ -79,7 +83,7 @@ async def exchange(
     sensitive: bool = False,
     on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Reply:
-    """As `request`, for a caller that reads refusals itself: any status is returned, and the client's errors pass unchanged."""
+    """Send a request like `request`, but return the response whatever its status, and do not wrap client errors."""
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
 
     async def send() -> Reply:
@@ -100,10 +104,10 @@ async def exchange(
         except Exception:  # noqa: BLE001 - the caller's function
             _log.exception("%s %s: on_unauthorized failed", method, path)
             return reply
-        return await send()  # it may have renewed a certificate, which no token shows
+        return await send()  # Always retry, because a renewed certificate does not change the token's fingerprint.
     with suppress(credentials.NoFreshTokenError):
         await credentials.refresh(api, token)
-    # Once only: some plugins make another token each time, whatever the server says of them.
+    # Retry only once, because some plugins return a different token every time, even if the server rejects them all.
     return reply if credentials.fingerprint(api) == token else await send()
 
 

@@ -1,4 +1,4 @@
-"""Keeps credentials out of errors: Sentry, Rich and others record the local variables of each frame in a traceback."""
+"""Keeps credentials out of exceptions, because Sentry, Rich and similar tools record each frame's local variables."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 async def without_credentials(call: Callable[[], Awaitable[T]]) -> T:
-    """Make a call that handles credentials. Its errors, cancellations and their causes lose the frames below this one."""
+    """Await a call that handles credentials, and strip the call's frames from any exception that it raises."""
     outer = sys.exception()
     try:
         return await call()
@@ -23,6 +23,7 @@ async def without_credentials(call: Callable[[], Awaitable[T]]) -> T:
 
 
 def _strip(error: BaseException | None, done: set[int]) -> None:
+    """Remove the traceback and any credentials from an exception, and from every exception that is linked to it."""
     import aiohttp  # noqa: PLC0415 - 0.1 s, and a program with a client has paid for it already
 
     if error is None or id(error) in done:
@@ -30,8 +31,10 @@ def _strip(error: BaseException | None, done: set[int]) -> None:
     done.add(id(error))
     expected = isinstance(error, (OSError, aiohttp.ClientError)) or hasattr(error, "status")
     if isinstance(error, Exception) and not expected and (frames := traceback.format_tb(error.__traceback__)[1:]):
-        error.add_note("Raised in:\n" + "".join(frames).rstrip())  # it may be a bug in a program's own client
-    # Not `clear_frames`: tasks may share an error, and to clear the frame of a waiting one would close it.
+        # This may be a bug in a custom client, so keep its location as plain text.
+        error.add_note("Raised in:\n" + "".join(frames).rstrip())
+    # Do not use `clear_frames`. Tasks may share an exception, and clearing the frame of a suspended coroutine would
+    # close that coroutine.
     error.__traceback__ = None
     if isinstance(error, aiohttp.ClientResponseError) and (request := error.request_info):
         url = request.real_url.with_user(None)
@@ -47,7 +50,9 @@ def _strip(error: BaseException | None, done: set[int]) -> None:
 
 
 def _bare(key: Any) -> Any:
-    """Return the key of aiohttp's pool without the password of a proxy, and without an SSL context, which no pickle can hold."""
+    """Return aiohttp's connection key without the proxy's password, and without the SSL context, which cannot be
+    pickled.
+    """
     changes = {"proxy": key.proxy and key.proxy.with_user(None), "proxy_auth": None, "ssl": key.ssl is not False}
     known = {name: value for name, value in changes.items() if hasattr(key, name)}
     return attrs.evolve(key, **known) if attrs.has(type(key)) else key._replace(**known)

@@ -1,6 +1,7 @@
-"""One GET at a time over the caller's `ApiClient`: checked status, our own deadlines, errors as ApiError.
+"""Sends the streaming GET of a list or watch, enforces its timeouts, and turns every failure into an ApiError.
 
-aiohttp is imported inside functions: it costs 0.1 s, which a caller with an `ApiClient` has paid already.
+aiohttp is imported inside the functions, because that takes 0.1 s, which `import informer` should not pay. A caller
+that has an `ApiClient` has already imported it.
 """
 
 from __future__ import annotations
@@ -21,14 +22,17 @@ from informer.core.errors import ApiError, describe_response
 from informer.listerwatcher import timeouts
 
 ERROR_BYTES = 64 << 10
-"""How much of an error body is read."""
+"""The maximum number of bytes that are read from the body of an error response."""
 _MESSAGE_CHARACTERS = 1000
 _REASON_CHARACTERS = 100
 
 
 @contextmanager
 def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
-    """Turn what the client raises into an ApiError that names the request; `seconds` is for a TimeoutError's text."""
+    """Convert the client's exceptions into an ApiError that starts with `what`.
+
+    A timeout's message quotes `seconds`.
+    """
     import aiohttp  # noqa: PLC0415 - see the module's docstring
 
     try:
@@ -40,9 +44,10 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
     except TimeoutError as error:
         raise ApiError(f"{what}: no answer within {seconds:g} s", reason="Timeout") from error
     except aiohttp.ClientResponseError as error:
-        # Not as the cause: it shows the headers of the answer, in which a proxy may repeat the client's credentials.
+        # Do not chain the cause. It shows the response headers, in which a proxy may echo the client's credentials.
         raise ApiError(f"{what}: {_describe(error)}", reason="ConnectionError") from None
-    except aiohttp.ClientPayloadError as error:  # its own text names a 400 that was not sent
+    # aiohttp's message is not used, because it mentions a 400 that the server never sent.
+    except aiohttp.ClientPayloadError as error:
         raise ApiError(f"{what}: the connection broke in the middle of the answer", reason="ConnectionError") from error
     except (aiohttp.ClientError, OSError) as error:
         fix = "; each watch needs one, so raise `ulimit -n`" if getattr(error, "errno", 0) == errno.EMFILE else ""
@@ -68,15 +73,16 @@ async def get(
     headers: Mapping[str, str],
     sensitive: bool = False,
 ) -> AsyncIterator[Any]:
-    """A GET whose answer is 200. Leaving the context never leaves a half-read connection behind.
+    """Send a GET, and yield the response if its status is 200. On exit, close the connection unless it was fully read.
 
-    A redirect is an error. An API server has none for a LIST or WATCH, so it is a proxy's login page or a takeover, and what
-    stands at its end must not become the cache, nor get what the request carries.
+    A redirect is an error. An API server never redirects a list or watch, so the target is a proxy's login page or a
+    hijacked address. It must neither receive the request's credentials nor supply the cache's content.
 
-    The deadlines are timers of our own: aiohttp's `sock_read` does not fire in every state of a connection.
+    The timeouts use our own timers, because aiohttp's `sock_read` timeout does not fire in every connection state.
 
     Raises:
-        ApiError: any other status, no answer within `first_byte` seconds, or no connection.
+        ApiError: The status is not 200, the response did not start within `first_byte` seconds, or the connection
+            failed.
     """
     import aiohttp  # noqa: PLC0415 - see the module's docstring
 
@@ -93,25 +99,27 @@ async def get(
         if response.status != 200:
             body = await _read_some(response)
             error = status_error(what, response.status, body, response.headers, sensitive=sensitive)
-            del body  # some print the local variables of a traceback, and a proxy may repeat the client's credentials
+            # Error trackers record local variables, and a proxy's error page may echo the client's credentials.
+            del body
             raise error
         yield response
 
 
 def _finish(response: Any) -> None:
-    """Give the connection back if its answer has been read to the end, else close it."""
+    """Return the connection to the pool if the response was read to its end, and otherwise close it."""
     if response.content.at_eof():
         response.release()
         return
-    with suppress(AttributeError):  # a program's own `CallsApi`
+    with suppress(AttributeError):  # The response of a custom `CallsApi` may lack these methods.
         if response.content.is_eof() and response.content.exception() is None:
-            response.content.read_nowait(-1)  # the connection is back in the pool, and would keep the rest there
+            # Discard the unread data, which the pooled connection would otherwise keep in memory.
+            response.content.read_nowait(-1)
     response.close()
 
 
 @contextmanager
 def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
-    """Close the connection after so many seconds; a reader of the response then gets an ApiError."""
+    """Close the connection if the block lasts longer than `seconds`, so that a read raises an ApiError."""
 
     def expire() -> None:
         message = f"{what}: the server did not end the watch; the connection seems dead after {seconds:.0f} s"
@@ -128,12 +136,16 @@ def deadline(response: Any, seconds: float, what: str) -> Iterator[None]:
 def status_error(
     what: str, http_status: int, body: bytes, headers: Mapping[str, str], *, sensitive: bool = False, path: str = ""
 ) -> ApiError:
-    """Make an error of any answer that was not hoped for: a Status in JSON, or any text; of `sensitive` ones no such text."""
+    """Build an ApiError from an unexpected response, whose body may be a `Status` or anything else.
+
+    If `sensitive` is true, the body of an error response is only quoted if it is a `Status`.
+    """
     status = raw_json.read_status(body)
     waits = [wait for wait in (_retry_after(headers), status.retry_after if status else None) if wait is not None]
     retry_after = max(waits, default=None)
     if status is None and http_status == 200:
-        # It may be a piece of anything, an object's content included: only enough of it to recognise a proxy's page.
+        # The body could be part of an object, so only quote it if it looks like HTML, and only enough to recognize a
+        # proxy's page.
         shown = raw_json.excerpt(body, 40) if body.lstrip()[:1] == b"<" else f"{len(body)} bytes that are no JSON"
         return ApiError(f"{what}: unreadable answer: {shown}", reason="UnreadableAnswer", retry_after=retry_after)
     if status is None:
@@ -164,7 +176,7 @@ def from_status(
     retry_after: float | None = None,
     sensitive: bool = False,
 ) -> ApiError:
-    """A Status as an exception; inside an answer of 200 its own code counts."""
+    """Build an ApiError from a `Status`. If the HTTP status was 200, the `Status` supplies the error's status code."""
     code = http_status if http_status != 200 else status.code or 500
     message = _QUOTED.sub("(not shown: the resource is sensitive)", status.message) if sensitive else status.message
     return ApiError(
@@ -176,7 +188,8 @@ def from_status(
     )
 
 
-# Reasons the API server gives, for answers that come without one: from proxies, and 429 as plain text.
+# The API server's usual reason for each status code. These are used if a response has no reason, as with a proxy's
+# errors and with a 429 in plain text.
 _REASONS = {
     400: "BadRequest",
     401: "Unauthorized",
@@ -192,7 +205,10 @@ _REASONS = {
 
 
 def _retry_after(headers: Mapping[str, str]) -> float | None:
-    """Seconds, or an HTTP date, which is read against the response's own Date: our clock may differ."""
+    """Return the Retry-After header in seconds.
+
+    A date is compared with the Date header, because our clock may differ.
+    """
     text = headers.get("Retry-After", "").strip()
     if text.isascii() and text.isdigit():
         return float(text[:9])
@@ -204,7 +220,10 @@ def _retry_after(headers: Mapping[str, str]) -> float | None:
 
 
 async def _read_some(response: Any) -> bytes:
-    """The text of an error, as much as there is: the status alone tells what to do."""
+    """Read as much of an error response's body as arrives in time.
+
+    A failure is ignored, as the status code is enough.
+    """
     import aiohttp  # noqa: PLC0415 - see the module's docstring
 
     body = bytearray()
@@ -218,34 +237,36 @@ async def _read_some(response: Any) -> bytes:
 
 
 def transport_of(response: Any) -> Any:
-    """The asyncio transport of an answer; None once it has given up its connection."""
+    """Return a response's asyncio transport, or None if the response has released its connection."""
     return None if response.connection is None else response.connection.transport
 
 
 def socket_of(transport: Any) -> Any:
-    """The socket of a transport; None once it is closing."""
+    """Return a transport's socket, or None if the transport is closing."""
     return None if transport is None or transport.is_closing() else transport.get_extra_info("socket")
 
 
 def _keep_alive(response: Any) -> None:
-    """Let the kernel notice a peer that vanished (half-open connections behind proxies, kubernetes#65012)."""
+    """Enable TCP keep-alive, so that the kernel detects half-open connections behind proxies (kubernetes#65012)."""
     sock = socket_of(transport_of(response))
     if sock is None:
         return
-    with suppress(OSError):  # the connection may be gone already, or be no TCP
+    with suppress(OSError):  # The connection may already be closed, or may not use TCP.
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+        idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS uses the second name.
         for name, value in ((idle, 30), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 3)):
             if hasattr(socket, name):  # not every platform has all three
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-# What Go's JSON decoders quote of the bytes they cannot read, and the server of a patched object or an applied value.
+# The parts of a server's error message that can quote an object: the input that Go's JSON decoders could not parse, a
+# patched object, or an applied value.
 _QUOTED = re.compile(
     r"error found in #\d+ byte of .*|parsing \d+ .*|invalid character .*|(?<=patch: )Invalid value: .*|&(?:value\.|\{).*",
     re.DOTALL,
 )
-# Credentials that a proxy or an exception may repeat: in a URL, or as the value of a header.
+# Credentials that a proxy's response or an exception may echo, either in a URL or as the value of an Authorization
+# header.
 _CREDENTIALS = re.compile(
     r"(?<=://)[^/@\s]+(?=@)|(?<=\bbearer )\s*[^\s\"',;<>]+|(?<=\bbasic )\s*[A-Za-z0-9+/=]{8,}", re.IGNORECASE
 )
@@ -261,7 +282,7 @@ def _describe(error: BaseException) -> str:
 
 
 def _one_line(text: str) -> str:
-    """Printable, one line, bounded: what a server says ends up in log lines."""
+    """Make a server's message safe to log: printable, on one line, truncated, and without credentials."""
     clean = "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARACTERS + 1])
     clean = _CREDENTIALS.sub("***", " ".join(clean.split()))
     return clean if len(text) <= _MESSAGE_CHARACTERS else f"{clean[:_MESSAGE_CHARACTERS]}…"

@@ -1,3 +1,3 @@
-"""Lets one of several processes work, by holding a Lease."""
+"""Leader election with a Lease, so that only one of several replicas is active."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells a blocked event loop from an outage: both leave a lease without renewals."""
+"""Detects a blocked event loop, so that a lost Lease is not wrongly blamed on an API server outage."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from pathlib import PurePath
 
 
 class BlockedLoop:
-    """Measures how late a timer of the running loop fires.
+    """Measures for how long the running event loop was blocked, by how late a periodic timer fires.
 
     Args:
-        period: Seconds between two timers. A shorter delay does not count.
+        period: The timer's interval in seconds. Delays below twice this interval are not reported.
     """
 
     def __init__(self, period: float) -> None:
@@ -36,28 +36,37 @@ class BlockedLoop:
         return max(self._longest, self._loop.time() - self._due)
 
     def forget(self) -> None:
-        """Forget the delays so far: they have done no harm."""
+        """Reset the longest delay. This is called after a successful renewal, which shows that earlier delays did no
+        harm.
+        """
         self._longest = 0.0
 
     def stop(self) -> None:
-        """Keep the result, and measure no more."""
+        """Stop measuring, and keep the result for `describe`."""
         self._timer.cancel()
         self._longest, self._due = self._seconds, float("inf")
 
     def find_culprit(self) -> None:
-        """Note the code that blocks the loop now, if any does. To be called from another thread."""
+        """Record which task and coroutine are blocking the event loop right now, if any.
+
+        Call this from another thread.
+        """
         task = asyncio.current_task(self._loop)
         top = sys._current_frames().get(self._thread)  # noqa: SLF001 - documented, and the only way
         if task is None or top is None or self._loop.time() - self._due < self._period:
             return
         self._culprit = f" by the task {task.get_name()!r}"
         for frame, line in traceback.walk_stack(top):
-            if frame.f_code.co_flags & inspect.CO_COROUTINE:  # the caller of a driver says more than its inside
+            # Name the innermost coroutine. It made the blocking call, and is more useful than a frame deep in a
+            # library.
+            if frame.f_code.co_flags & inspect.CO_COROUTINE:
                 self._culprit += f", in {frame.f_code.co_name} ({PurePath(frame.f_code.co_filename).name}:{line})"
                 break
 
     def describe(self) -> str:
-        """Return a clause about the longest delay; empty if there was none."""
+        """Describe the longest delay as a clause for an error message, or return an empty string if it was
+        insignificant.
+        """
         if self._seconds < 2 * self._period:
             return ""
         if self._culprit:

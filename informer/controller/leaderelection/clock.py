@@ -1,4 +1,4 @@
-"""The time by which a leader measures its lease."""
+"""The clock with which a leader measures how long its Lease remains valid."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import sys
 import time
 
 _NOISE_SECONDS = 0.1
-"""Two clocks are never read at the same moment."""
+"""Smaller differences between the two system clocks are ignored, because they cannot be read at the same instant."""
 
 
 class LeaseClock:
-    """The running loop's time, plus the time for which the machine was suspended: the other candidates' clocks go on meanwhile.
+    """The event loop's time, plus any time for which the machine was suspended.
 
-    The wall clock is not asked, since it also jumps when it is set. Works in any thread.
+    Suspended time must count, because the Lease keeps expiring for the other candidates. The wall clock is not used,
+    because it also jumps when it is adjusted. This clock can be read from any thread.
     """
 
     def __init__(self) -> None:
@@ -22,12 +23,12 @@ class LeaseClock:
         self._suspended = 0.0
 
     def __call__(self) -> float:
-        """Return the time."""
+        """Return the current time in seconds."""
         return self._loop_time() + self.suspended
 
     @property
     def suspended(self) -> float:
-        """The seconds for which the machine was suspended since this clock was made."""
+        """The number of seconds for which the machine has been suspended since this clock was created."""
         seconds = _suspended_since_boot() - self._at_start
         if seconds > self._suspended + _NOISE_SECONDS:
             self._suspended = seconds
@@ -35,11 +36,16 @@ class LeaseClock:
 
 
 def _suspended_since_boot() -> float:
-    """Return by how much the monotonic clock lags behind one that counts suspensions. That of Windows counts them itself."""
+    """Return how far `time.monotonic` lags behind a clock that keeps running while the machine is suspended.
+
+    On Windows this is 0, because `time.monotonic` already includes suspended time.
+    """
     if sys.platform == "linux":
         elapsed = time.clock_gettime(time.CLOCK_BOOTTIME)
     elif sys.platform == "darwin":
-        elapsed = time.clock_gettime(time.CLOCK_MONOTONIC)  # which is not Python's monotonic clock there
+        # On macOS, `time.monotonic` uses a different clock, which stops during sleep.
+        elapsed = time.clock_gettime(time.CLOCK_MONOTONIC)
     else:
         elapsed = 0.0
-    return max(elapsed - time.monotonic(), 0.0)  # freezegun makes a wall clock of the latter
+    # Never negative, even if freezegun replaces `time.monotonic` with the wall clock.
+    return max(elapsed - time.monotonic(), 0.0)

@@ -1,4 +1,4 @@
-"""Leader election: of several processes one works, and another takes over when it ends or cannot be reached.
+"""Leader election: one of several processes is active, and another takes over if it exits or becomes unreachable.
 
 >>> from informer import Resource
 >>> from informer.controller import LeaderElector
@@ -11,7 +11,7 @@
 >>> run(main())
 only one process at a time is in here
 
-They meet at a Lease of the API server. Its record is that of client-go, so a program in Go may be another candidate.
+The candidates compete for a Lease, which has the same format as client-go's, so a Go program can be one of them.
 """
 
 from __future__ import annotations
@@ -46,48 +46,57 @@ _log = logging.getLogger("informer.leaderelection")
 
 
 class NotLeaderError(InformerError):
-    """The lease was lost, or may have been by the clock of this process."""
+    """The process is no longer the leader, or cannot be sure that it is because its renew deadline has passed."""
 
 
 class Leadership(Protocol):
-    """One uninterrupted time as the leader."""
+    """One uninterrupted term as the leader. `LeaderElector.lead` yields it."""
 
     def check(self) -> None:
-        """Raise unless this process is the only leader at this moment; to be called right before each write.
+        """Raise unless this process is still the leader. Call this immediately before each write.
 
-        Code that was held up, by a blocked event loop, a stopped process or a suspended machine, goes on for some steps before it is cancelled. This
-        sends no request and works in any thread.
+        After a pause, such as a blocked event loop, a stopped process or a suspended machine, code can run for a few
+        more steps before it is cancelled. This check closes that gap. It sends no request and can be called from any
+        thread.
 
         Raises:
-            NotLeaderError: The lease was not renewed in time, another process holds it, or `lead` is over.
+            NotLeaderError: The Lease was not renewed in time, another process holds it, or the `lead` block has
+                ended.
         """
 
     def keep_lease(self) -> None:
-        """Do not release the lease at the end but let it run out: something that cannot be ended may still write."""
+        """Let the Lease expire at the end of the term, instead of releasing it.
+
+        Call this if work that cannot be cancelled, such as a thread, may still write after the `lead` block ends.
+        """
 
 
 class LeaderElector:
-    """Waits for a Lease, renews it while the body of `lead` runs, and releases it at the end.
+    """Elects one leader among several processes, using a Lease that is compatible with client-go's.
 
-    A leader that could not renew for `renew_deadline` seconds is cancelled; a standby takes over once it has seen no renewal for
-    `lease_duration`. If the body has not ended halfway between the two, the process is ended: no leader is better than two.
-    Only the time that passes counts, so the clocks of the machines may differ.
+    `lead` waits for the Lease, renews it while its block runs, and releases it afterwards. If the leader cannot
+    renew the Lease for `renew_deadline` seconds, its block is cancelled. A standby takes over once it has seen no
+    renewal for `lease_duration` seconds. If the cancelled block is still running halfway between those two times,
+    the process is terminated, so that there are never two leaders. Only elapsed time is measured, so clock skew
+    between machines does not matter.
 
-    It needs the verbs get, create and update for `leases` of `coordination.k8s.io` in the namespace.
+    The elector needs RBAC permission to get, create and update `leases` of `coordination.k8s.io` in the namespace.
 
     Args:
-        api: The client, of `kubernetes_asyncio` or of `kubernetes.aio`. The lease has connections of its own.
-        name: Of the Lease: one for all candidates, and for nothing else.
-        namespace: Of the Lease; by default the pod's own, or `default` outside of a cluster.
-        identity: Of this process in the Lease; by default the host name and a random part.
-        lease_duration: In whole seconds.
-        renew_deadline: In seconds from the last renewal; shorter than `lease_duration`.
-        retry_period: Seconds from one renewal, or attempt of a standby, to the next.
-        on_fatal: Called from a thread, with the reason, in place of ending the process.
+        api: An `ApiClient` of `kubernetes_asyncio` or `kubernetes.aio`. The elector opens its own connections,
+            unless the client has a custom session.
+        name: The name of the Lease. All candidates must use the same name, and nothing else may use it.
+        namespace: The namespace of the Lease. The default is the pod's namespace, or `default` outside a cluster.
+        identity: This process's `holderIdentity`. The default is the host name with a random suffix.
+        lease_duration: The number of whole seconds that a standby waits after the last renewal that it saw.
+        renew_deadline: The number of seconds after the last renewal at which the leader gives up.
+        retry_period: The number of seconds between renewals, and between a standby's attempts.
+        on_fatal: A function to call instead of terminating the process. It receives the reason, in another thread.
 
     Raises:
-        ValueError: The durations do not fit together, no Lease can have this name, or the identity is empty.
-        TypeError: The client is one that blocks.
+        ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`, the name
+            or namespace is invalid, or the identity is empty.
+        TypeError: The client is not asynchronous.
     """
 
     def __init__(
@@ -129,11 +138,16 @@ class LeaderElector:
 
     @asynccontextmanager
     async def lead(self) -> AsyncIterator[Leadership]:
-        """Wait until this process is the leader, and stay it until the body ends. One request each `retry_period`.
+        """Wait until this process is the leader, and keep renewing the Lease until the `async with` block ends.
+
+        Waiting and leading each cost one request every `retry_period`.
+
+        Yields:
+            The `Leadership`, whose `check` method should be called before each write.
 
         Raises:
-            NotLeaderError: The lease was lost and the body cancelled. The process should end then: what the body has started in
-                threads may still be at work.
+            NotLeaderError: The Lease was lost, and the block was cancelled. The process should then exit, because
+                threads that the block started may still be running.
         """
         lease = self._lease()
         try:
@@ -151,16 +165,17 @@ class LeaderElector:
         gives_way: Callable[[], bool],
         on_reconnect: Callable[[], object],
     ) -> None:
-        """Read the lease each `retry_period` without taking it, until a manager is ready to lead.
+        """Poll the Lease without acquiring it, until `until()` returns because the `Manager` is ready to lead.
 
-        From now on, also in `lead`, the first answer after a failed request calls `on_reconnect`. While `gives_way` is
-        true, other candidates get the first chance at a lease that has become free.
+        The two callbacks also stay in effect for `lead`. `on_reconnect` is called at the first response after a
+        failed request. While `gives_way()` is true, other candidates get the first chance to acquire a free Lease.
         """
         self._on_reconnect, self._gives_way = on_reconnect, gives_way
         lease = self._lease()
 
         async def poll() -> None:
-            while not polling.cancelling():  # a client whose own timeout fires may hide the cancellation
+            # The client can swallow a cancellation if its own timeout fires at the same moment.
+            while not polling.cancelling():
                 await asyncio.sleep(self._retry_period)
                 with suppress(ApiError):
                     await lease.read_if_available()
@@ -180,14 +195,15 @@ class LeaderElector:
         )
 
     async def _acquire(self, lease: Lease) -> float:
-        """Wait for the lease; returns when the request was sent that got it."""
+        """Wait until the Lease is acquired, and return the time at which the successful request was sent."""
         clock, reported = lease.clock, ""
         while True:
             started = clock()
             try:
                 sent_at = await lease.acquire() if await self._has_turn(lease) else None
             except ApiError as error:
-                level = logging.DEBUG if error.status == 409 else logging.WARNING  # 409: another standby was faster
+                # A 409 only means that another standby was faster.
+                level = logging.DEBUG if error.status == 409 else logging.WARNING
                 reason = str(error)
             else:
                 if sent_at is not None and clock() < sent_at + self._renew_deadline:
@@ -200,17 +216,19 @@ class LeaderElector:
             await asyncio.sleep(started + self._retry_period - clock())
 
     async def _has_turn(self, lease: Lease) -> bool:
-        """True when this candidate may try for the lease. One that gives way first lets every other standby ask for it."""
+        """Return whether to try to acquire the Lease now. If this candidate gives way, first wait for the others to
+        try.
+        """
         if not self._gives_way():
             return True
         free = await lease.read_if_available()
-        if free:  # if there is no Lease at all, no other candidate is waiting
+        if free:  # If the Lease does not exist at all, no other candidate is waiting, so skip the delay.
             await asyncio.sleep(2 * self._retry_period)
         return free is not None
 
     @asynccontextmanager
     async def _hold(self, lease: Lease, sent_at: float) -> AsyncIterator[Leadership]:
-        """Renew the lease while the body runs, and cancel the body when it is lost."""
+        """Renew the Lease while the block runs, and cancel the block if the Lease is lost."""
         leadership = _Leadership(
             f"the lease {lease}", lease.clock, self._renew_deadline, self._lease_duration, self._on_fatal
         )
@@ -221,7 +239,8 @@ class LeaderElector:
                 yield leadership
         except Exception as error:
             if leadership.lost:
-                # Of a body that was only cancelled, as most are, the causes would be two long tracebacks that say nothing.
+                # If the block was merely cancelled, omit the cause, which would add two long and uninformative
+                # tracebacks.
                 only_cancelled = isinstance(error.__cause__, asyncio.CancelledError)
                 raise NotLeaderError(leadership.reason) from (None if only_cancelled else error)
             raise
@@ -229,14 +248,15 @@ class LeaderElector:
             leadership.end()
             renewals.cancel()
             if leadership.lost or leadership.keeps_lease:
-                lease.abandon()  # before the next line, in which this may be cancelled again
+                lease.abandon()  # Do this before the `await` below, which may be cancelled.
             await asyncio.wait([renewals])
-        if leadership.lost:  # the body has swallowed its cancellation
+        if leadership.lost:  # The block swallowed its cancellation.
             raise NotLeaderError(leadership.reason)
 
     async def _keep_renewing(self, lease: Lease, leadership: _Leadership, sent_at: float | None) -> None:
-        """Renew until another process has the lease, or until this is cancelled."""
-        # Attempts overlap, so none has to be cut short: after a stall, the oldest is the first to be answered.
+        """Renew the Lease every `retry_period`, until another process holds it or this task is cancelled."""
+        # Attempts overlap, so each may take the whole deadline. After a stall, the oldest request is the first to get a
+        # response.
         lease.request_timeout = self._renew_deadline
         with logs.working_for(api_client.server_of(self._api)):
             while sent_at is not None:
@@ -247,10 +267,11 @@ class LeaderElector:
         leadership.lose(f"{lease.holder!r} holds it")
 
     async def _renew(self, lease: Lease, leadership: _Leadership) -> float | None:
-        """Try `lease.acquire()` until one attempt has a result, more often as the deadline comes closer.
+        """Retry `lease.acquire()` until an attempt completes, at shorter intervals as the deadline approaches.
 
-        Attempts overlap. Waiting for one would use up the deadline on a dead connection, and cutting it short would fail on a slow
-        server. The resource version lets only one of them write.
+        A new attempt starts without waiting for or cancelling the earlier ones. Waiting would waste the deadline on
+        a dead connection, and cancelling would never succeed with a slow server. The `resourceVersion` precondition
+        lets only one of the attempts write.
         """
         result: asyncio.Future[float | None] = asyncio.get_running_loop().create_future()
 
@@ -284,12 +305,12 @@ class LeaderElector:
 
 
 class _Leadership:
-    """Ends the body in two steps: cancels it when the lease may be lost, and ends the process if that does not help.
+    """Enforces the end of a term: it cancels the `lead` block at the deadline, and ends the process if the block hangs.
 
     Attributes:
-        timeout: Cancels the body, which runs inside it.
-        last_error: Why the last renewal failed.
-        keeps_lease: It is not released at the end.
+        timeout: The timeout that surrounds the block and cancels it.
+        last_error: The reason why the last renewal failed.
+        keeps_lease: Whether the Lease is left to expire instead of being released.
     """
 
     def __init__(
@@ -302,11 +323,11 @@ class _Leadership:
     ) -> None:
         self._lease = lease
         self._renew_deadline = renew_deadline
-        # Halfway to the moment when a standby takes over, since the clock of its machine may be faster.
+        # End the process halfway to the time at which a standby takes over, because the standby's clock may run faster.
         self._grace = (lease_duration - renew_deadline) / 2
         self._on_fatal = on_fatal
         self._clock = clock
-        self._suspended = clock.suspended  # when the timers were set
+        self._suspended = clock.suspended  # The suspended time as of when the timers were last set.
         self._valid_until = -math.inf
         self._watchdog = Watchdog(self._end_process)
         self._blocked = BlockedLoop(renew_deadline / 10)
@@ -318,12 +339,12 @@ class _Leadership:
 
     @property
     def lost(self) -> bool:
-        """The body was cancelled."""
+        """Whether the Lease was lost, so that the block has been cancelled."""
         return self.timeout.expired()
 
     @property
     def reason(self) -> str:
-        """The reason why this process leads no longer."""
+        """The reason why this process is no longer the leader."""
         error = f" ({self.last_error})" if self.last_error else ""
         if (suspended := self._clock.suspended - self._suspended) >= 1:
             error += f", and the machine was suspended for {suspended:.0f} s"
@@ -333,20 +354,20 @@ class _Leadership:
 
     @property
     def seconds_left(self) -> float:
-        """The time until the renew deadline."""
+        """The number of seconds until the renew deadline."""
         return self._valid_until - self._clock()
 
     def check(self) -> None:
-        """See `Leadership`."""
+        """Raise NotLeaderError if the renew deadline has passed or the term has ended."""
         if self.seconds_left <= 0:
             raise NotLeaderError(self.reason)
 
     def keep_lease(self) -> None:
-        """See `Leadership`."""
+        """Let the Lease expire at the end of the term, instead of releasing it."""
         self.keeps_lease = True
 
     def renewed(self, sent_at: float) -> None:
-        """Go on: the API server has the renewal that was sent at this time."""
+        """Extend the deadline after a successful renewal whose request was sent at the time `sent_at`."""
         self.notice_suspension()
         if not self.lost and not self._taken:
             self.last_error = ""
@@ -354,12 +375,14 @@ class _Leadership:
             self._end_at(sent_at + self._renew_deadline)
 
     def notice_suspension(self) -> None:
-        """Cancel the body if the deadline has passed while the timers stood still."""
+        """Cancel the block if the deadline passed while the machine was suspended, because timers do not count that
+        time.
+        """
         if self._clock.suspended > self._suspended and -math.inf < self.seconds_left <= 0 and not self._taken:
             self.lose(f"the machine was suspended for {self._clock.suspended - self._suspended:.0f} s")
 
     def lose(self, taken: str) -> None:
-        """Cancel the body now."""
+        """Cancel the block now. `taken` is the reason to report."""
         if not self.lost:
             self._taken = taken
             self._end_at(self._clock())
@@ -371,7 +394,7 @@ class _Leadership:
         self._watchdog.set(time + self._grace - self._clock())
 
     def end(self) -> None:
-        """The body has ended."""
+        """End the term and stop the timers, because the block has exited."""
         self._valid_until = -math.inf
         if not self.lost:
             self._taken = "it was given back"
@@ -380,12 +403,14 @@ class _Leadership:
         self._blocked.stop()
 
     def _find_culprit(self) -> None:
-        if -self.seconds_left < self._grace / 2:  # else this thread was held up as well, and what runs now is by chance
+        # If this thread is late too, the whole process was paused, and the code that is running now is not to blame.
+        if -self.seconds_left < self._grace / 2:
             self._blocked.find_culprit()
 
     def _end_process(self) -> None:
         reason = f"{self.reason}. What ran under the lease did not end in {self._grace:g} s: this process ends"
-        # Not in this thread: it would wait for ever if the code that blocks the event loop holds the lock of a log handler.
+        # Log from a separate thread. Logging would block forever if the code that blocks the event loop holds a log
+        # handler's lock.
         announcement = threading.Thread(target=_log.critical, args=(reason,), daemon=True)
         announcement.start()
         announcement.join(self._grace / 2)
@@ -393,7 +418,7 @@ class _Leadership:
 
 
 class Watchdog:
-    """Calls a function when its time is up, from a thread of its own: a blocked event loop fires no timer."""
+    """A timer that runs in its own thread, so that it fires even if the event loop is blocked."""
 
     def __init__(self, function: Callable[[], object]) -> None:
         self._function = function
@@ -402,13 +427,13 @@ class Watchdog:
         threading.Thread(target=self._watch, name="watchdog of a lease", daemon=True).start()
 
     def set(self, seconds: float) -> None:
-        """Call it in so many seconds, and not at the time set before."""
+        """Schedule the function to be called in `seconds`, replacing any earlier schedule."""
         with self._changed:
             self._end = time.monotonic() + seconds
             self._changed.notify()
 
     def cancel(self) -> None:
-        """Never call it."""
+        """Stop the timer's thread without calling the function."""
         with self._changed:
             self._end = None
             self._changed.notify()

@@ -1,4 +1,4 @@
-"""Reads and writes the Lease of an election, over connections of its own. `leaderelection` decides when."""
+"""Reads and writes the Lease of an election over dedicated connections. `elector.py` decides when to do so."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource
 
 Record: TypeAlias = Mapping[str, Any]
-"""The `spec` of a Lease: who holds it, since when, and for how long after each renewal."""
+"""The `spec` of a Lease, with its holder, its duration, and the times of acquisition and renewal."""
 
 _LEASES = Resource("coordination.k8s.io", "v1", "leases", kind="Lease")
 _RELEASE_AGAIN_SECONDS = 0.5
@@ -29,7 +29,7 @@ _log = logging.getLogger("informer.leaderelection")
 
 
 class Lease:
-    """The Lease as this process has read and written it. `on_reconnect` is called at the first answer after a failed request."""
+    """One candidate's view of the Lease. `on_reconnect` is called at the first response after a failed request."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class Lease:
     ) -> None:
         self._api = api
         self._idle_api: Any = None
-        """A client whose last request was answered. Each request has a client to itself, so a failure closes no other's."""
+        """An idle client to reuse. Concurrent requests use separate clients, so that a failure only closes its own."""
         self._namespace, self._name = namespace, name
         self._identity, self._duration = identity, duration
         self.request_timeout = self._release_timeout = request_timeout
@@ -51,25 +51,25 @@ class Lease:
         self.clock = LeaseClock()
         self._failing = False
         self._current: Mapping[str, Any] | None = None
-        """The whole object as the server has it, empty if there is none; None if that is not known."""
+        """The Lease as the server has it: empty if it does not exist, and None if it must be read again."""
         self._written: deque[Record] = deque(maxlen=100)
-        """The last records of this process. Several, since one that was not answered may have arrived, or may still do so."""
+        """The records that this process sent recently. A write that got no response may still have been stored."""
         self._seen: tuple[Record, float] = ({}, 0.0)
-        """The record of another process, and when it was seen first."""
+        """The latest record of another holder, and the time at which we first saw it."""
 
     def __str__(self) -> str:
         return f"{self._namespace}/{self._name}"
 
     @property
     def holder(self) -> str:
-        """The other process that had it last."""
+        """The identity of the other process that was last seen holding the Lease."""
         return str(self._seen[0].get("holderIdentity", ""))
 
     async def acquire(self) -> float | None:
-        """Get it or renew it. Returns when that was sent, by `clock`; None while another process holds it.
+        """Acquire or renew the Lease. Return the `clock` time of the write, or None if another process holds the Lease.
 
         Raises:
-            ApiError: Not known whether it is ours.
+            ApiError: A request failed, so it is unknown whether this process holds the Lease.
         """
         if self._current is None:
             self._current = await self.read_if_available()
@@ -78,7 +78,8 @@ class Lease:
         before = self._current.get("spec") or {}
         now = _now()
         ours = before in self._written
-        if ours:  # however many writes fail, they must not push out the record that the server has
+        # Append the stored record again, so that many failed writes cannot push it out of the bounded history.
+        if ours:
             self._written.append(before)
         record = {
             "holderIdentity": self._identity,
@@ -92,13 +93,17 @@ class Lease:
         return sent_at
 
     async def read_if_available(self) -> Mapping[str, Any] | None:
-        """Read it; returns None while another process holds it. That one's time counts from when its record is first read.
+        """Read the Lease. Return it if it is free, ours or expired, an empty mapping if it does not exist, and else
+        None.
+
+        Another holder's duration is counted from the time at which we first saw its current record.
 
         Raises:
-            ApiError: It could not be read.
+            ApiError: The Lease could not be read.
         """
         current = await self._read()
-        now = asyncio.get_running_loop().time()  # not earlier: the answer may have been slow
+        # Take the time after the response, so that a slow response cannot shorten the holder's term.
+        now = asyncio.get_running_loop().time()
         record = current.get("spec") or {}
         if not record.get("holderIdentity") or record in self._written:
             return current
@@ -107,11 +112,11 @@ class Lease:
         return current if now >= self._seen[1] + (record.get("leaseDurationSeconds") or 0) else None
 
     def abandon(self) -> None:
-        """Leave it as it is, until it runs out."""
+        """Forget that the Lease is ours, so that `close` lets it expire instead of releasing it."""
         self._written.clear()
 
     async def close(self) -> None:
-        """Release it if it is ours, so that a standby need not wait."""
+        """Release the Lease if it is ours, so that a standby can take over at once, and close the connections."""
         clock, reason = asyncio.get_running_loop().time, "no answer"
         end = clock() + self._release_timeout
         try:
@@ -121,10 +126,11 @@ class Lease:
                         if await self._release():
                             break
                     except ApiError as error:
-                        # Also at the end, since a client whose own timeout fires then hides the cancellation.
+                        # Check the deadline here too, because the client can swallow the cancellation if its own
+                        # timeout fires at the same moment.
                         if clock() >= end or (400 <= error.status < 500 and error.status != 429):
                             raise
-                        reason = str(error)  # of a server that restarts or has too much to do
+                        reason = str(error)  # The server is restarting or overloaded, so try again.
                         await asyncio.sleep(error.retry_after or _RELEASE_AGAIN_SECONDS)
         except (ApiError, TimeoutError) as error:
             text = "the lease %s was not released, and runs out in %d s: %s"
@@ -134,7 +140,9 @@ class Lease:
             await self._disconnect(self._idle_api)
 
     async def _release(self) -> bool:
-        """False if it has changed meanwhile: a renewal that was cancelled may still arrive."""
+        """Try once to release the Lease. Return False after a conflict, which a cancelled renewal can cause by arriving
+        late.
+        """
         if self._current is None:
             self._current = await self._read()
         record = self._current.get("spec") or {}
@@ -176,7 +184,8 @@ class Lease:
         api = api or await api_client.with_own_connections(self._api)
         path, answered = _LEASES.path(self._namespace, name), False
         try:
-            with pool.without_queueing(api):  # it may be the program's own client
+            # If the client could not be copied, its pool is shared with other requests.
+            with pool.without_queueing(api):
                 text = await request(api, method, path, body=body, timeout=self.request_timeout)
             answered = True
         except ApiError as error:
@@ -190,7 +199,7 @@ class Lease:
                 self._on_reconnect()
             if answered and self._idle_api is None:
                 self._idle_api = api
-            else:  # certificates expire: the next request takes the caller's settings of that time
+            else:  # The next request creates a new client, which also picks up any renewed certificate.
                 await self._disconnect(api)
         return _decode(f"{method} lease {self}", text)
 
@@ -200,7 +209,7 @@ class Lease:
 
 
 def _now() -> str:
-    """As Go writes a MicroTime."""
+    """Return the current time in the format of Kubernetes's MicroTime."""
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
