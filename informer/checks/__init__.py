@@ -16,6 +16,7 @@ from informer.checks.field_checks import (
     schema,
     timestamp,
 )
+from informer.checks.known_bad_keys import known_bad
 from informer.checks.value_types import of_type
 
 __all__ = [
@@ -24,6 +25,7 @@ __all__ = [
     "SchemaCheck",
     "duration",
     "int_or_string",
+    "known_bad",
     "of_type",
     "quantity",
     "schema",
