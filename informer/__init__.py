@@ -40,6 +40,7 @@ from informer.health.probes import liveness, readiness
 from informer.health.status import Health
 from informer.informers.factory import InformerFactory
 from informer.informers.shared_informer import InformerOptions, SharedInformer
+from informer.listerwatcher.list_watch import ListWatch
 from informer.listerwatcher.protocol import (
     Bookmark,
     Deleted,
@@ -82,6 +83,7 @@ __all__ = [
     "ItemTooLargeError",
     "KubeObject",
     "ListOptions",
+    "ListWatch",
     "Lister",
     "ListerWatcher",
     "Metadata",

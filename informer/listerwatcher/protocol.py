@@ -21,6 +21,9 @@ from informer.listerwatcher import timeouts
 
 T_co = TypeVar("T_co", covariant=True)
 
+NOT_IN_A_CLUSTER = "the object is not in a cluster; correct it at its source"
+"""The `Problem.no_command` for the objects of a source whose `in_cluster` is False."""
+
 
 class Item(Struct, Generic[T_co], gc=False, frozen=True):
     """One good object as the source saw it: identity beside the decoded value.

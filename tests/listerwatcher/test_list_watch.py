@@ -1,0 +1,376 @@
+"""`ListWatch` under a real informer, over rows in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from datetime import UTC, datetime
+from types import MappingProxyType
+from typing import Any
+from uuid import UUID
+
+import pytest
+from attrs import evolve
+
+from informer import (
+    ApiError,
+    Bookmark,
+    DegradedListerWatcher,
+    InformerOptions,
+    ListOptions,
+    ListWatch,
+    Problem,
+    QuarantinedError,
+    Resource,
+    SharedInformer,
+    StreamBrokenError,
+    checks,
+)
+from tests.degraded.support import receive
+from tests.support import Replay, names, short
+
+HOSTS = Resource("inventory.test", "v1", "hosts", namespaced=False)
+HOUR = 3600
+
+
+class Table:
+    """Rows with a revision, and a log of their changes."""
+
+    def __init__(self, *ids: str) -> None:
+        self.rows: dict[str, dict[str, Any]] = {}
+        self.log: list[dict[str, Any]] = []
+        self.oldest = self.lists = 0
+        self.watched_from: list[str] = []
+        for name in ids:
+            self.put(name)
+
+    def put(self, name: str, **columns: Any) -> None:
+        self.rows[name] = {"id": name, "revision": len(self.log) + 1, **columns}
+        self.log.append({"type": "MODIFIED", "object": self.rows[name]})
+
+    def delete(self, name: str) -> None:
+        self.log.append({"type": "DELETED", "object": self.rows.pop(name) | {"revision": len(self.log) + 1}})
+
+    async def list(self, _options):
+        self.lists += 1
+        return {"items": self.rows.values(), "metadata": {"resourceVersion": len(self.log)}}
+
+    async def watch(self, options):
+        self.watched_from.append(options.resource_version)
+        position = int(options.resource_version)
+        for _ in range(int(options.timeout)):
+            if position < self.oldest:
+                raise ApiError("the revision is too old", status=410)
+            for event in self.log[position:]:
+                position += 1
+                yield event
+            await asyncio.sleep(1)
+
+    def source(self, resource: Resource = HOSTS) -> ListWatch:
+        return ListWatch(resource, self.list, self.watch, metadata=metadata)
+
+
+def metadata(row):
+    return {"name": row["id"], "resourceVersion": row["revision"]}
+
+
+def host(name: object = "a", version: object = "1", **fields: Any) -> dict[str, Any]:
+    return {"metadata": {"name": name, "resourceVersion": version}, **fields}
+
+
+def scripted(*items: object, events=(), result: object = None, resource: Resource = HOSTS, **options: Any) -> ListWatch:
+    async def list_objects(_options):
+        return {"items": items, "metadata": {"resourceVersion": "1"}} if result is None else result
+
+    async def watch_objects(_options):
+        for event in events:
+            yield event
+
+    return ListWatch(resource, list_objects, watch_objects, **options)
+
+
+@pytest.mark.parametrize("initial_list", ["list", "stream"])
+async def test_changes_reach_the_handlers(initial_list) -> None:
+    """When rows change, handlers should hear each change once, across many watches and a relist."""
+    table, seen = Table("a"), Replay()
+    async with SharedInformer(table.source(), options=InformerOptions(initial_list=initial_list)) as informer:
+        await informer.add_handler(on_change=seen).wait_for_sync(timeout=1)
+        table.put("b", port=22)
+        table.put("a", port=80)
+        table.delete("b")
+        await asyncio.sleep(HOUR)
+        assert (table.lists, table.watched_from[0], table.watched_from[-1]) == (1, "1", "4")
+        await informer.relist()
+        await asyncio.sleep(1)
+        assert (informer.health.state, informer.lister["a"]["port"]) == ("live", 80)
+    assert [short(change) for change in seen.calls] == [
+        ("add", "a 1", "initial"),
+        ("add", "b 2"),
+        ("update", "a 1", "a 3"),
+        ("delete", "b 4"),
+    ]
+
+
+async def test_an_empty_source_at_revision_zero() -> None:
+    """When the source is empty and its revision is 0, the informer should sync and watch from there."""
+    table = Table()
+    async with SharedInformer(table.source()) as informer:
+        await informer.wait_for_sync(timeout=1)
+        table.put("a")
+        await informer.wait_until("a", bool, timeout=5)
+    assert table.watched_from == ["0"]
+
+
+async def test_an_expired_version(caplog: pytest.LogCaptureFixture) -> None:
+    """When the watch function raises a 410, the informer should list at once and without a warning."""
+    table = Table("a")
+    async with SharedInformer(table.source()) as informer:
+        await informer.wait_for_sync(timeout=1)
+        await asyncio.sleep(0.5)
+        table.delete("a")
+        table.oldest = 2
+        await informer.wait_until("a", lambda one: one is None, timeout=1)
+    assert (table.lists, caplog.messages) == (2, [])
+
+
+async def test_pages() -> None:
+    """When the list function returns a continue token, it should be called again with that token."""
+
+    async def list_objects(options):
+        if options.continue_token == "7":
+            return {"items": [host("b")], "metadata": {"resourceVersion": "1"}}
+        return {"items": [host("a")], "metadata": {"resourceVersion": "1", "continue": 7}}
+
+    async with SharedInformer(ListWatch(HOSTS, list_objects, Table().watch)) as informer:
+        await informer.wait_for_sync(timeout=1)
+        assert names(informer.lister.list()) == ["a", "b"]
+
+
+async def test_rows_that_change_during_the_conversion() -> None:
+    """When the items are a live view that changes after the function has returned, the page should be as returned."""
+    table = Table(*map(str, range(20)))
+    asyncio.get_running_loop().call_soon(table.put, "late")
+    page = await table.source().list(ListOptions())
+    assert (len(page.items), page.resource_version, len(table.rows)) == (20, "20", 21)
+
+
+async def test_values_of_a_database() -> None:
+    """When a row has a datetime, a UUID or a read-only mapping, it should be converted and the row left as it is."""
+    meta = MappingProxyType({"name": "a", "uid": UUID(int=1), "resourceVersion": 7, "labels": {"rack": "3"}})
+    row = {"metadata": meta, "seen": datetime(2030, 1, 1, tzinfo=UTC), "ports": MappingProxyType({"ssh": 22})}
+    (item,) = (await scripted(row).list(ListOptions())).items
+    assert (item.key, item.uid, item.resource_version, item.labels) == ("a", str(UUID(int=1)), "7", {"rack": "3"})
+    assert (item.object["seen"], item.object["ports"]) == ("2030-01-01T00:00:00Z", {"ssh": 22})
+    assert row["metadata"] is meta
+
+
+@pytest.mark.parametrize(
+    ("row", "reason"),
+    [
+        (None, "it is a NoneType, not a dict"),
+        ({"id": "a"}, "it has no metadata dict"),
+        (host(""), "metadata.name is missing or empty"),
+        (host(7), "not made of strings"),
+        (host(object()), "not made of strings"),
+        (host("x/y"), "contains '/'"),
+        ({"metadata": {"name": "a", "namespace": "x"}}, "namespaced=False"),
+    ],
+)
+async def test_a_row_without_a_name(row: object, reason: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When rows have no usable key, the others should be listed, and one line should give the position and the reason."""
+    page = await scripted(host("good"), row, row).list(ListOptions())
+    assert ([item.key for item in page.items], page.unidentifiable) == (["good"], 2)
+    (message,) = caplog.messages
+    assert message.startswith("hosts.v1.inventory.test: skipping an unidentifiable item at index 1: ")
+    assert reason in message
+    assert message.endswith("(and 1 more in this page)")
+
+
+async def test_a_forgotten_namespace(caplog: pytest.LogCaptureFixture) -> None:
+    """When the resource is namespaced and the rows are not, the log should name `namespaced=False`."""
+    page = await scripted(host(), resource=evolve(HOSTS, namespaced=True)).list(ListOptions())
+    assert page.unidentifiable == 1
+    assert "Resource(..., namespaced=False)" in caplog.text
+
+
+async def test_an_event_without_a_name(caplog: pytest.LogCaptureFixture) -> None:
+    """When the metadata function raises for an event, the informer should log that, list again and go on."""
+    table = Table("a")
+    async with SharedInformer(table.source()) as informer:
+        await informer.wait_for_sync(timeout=1)
+        table.put("b")
+        del table.rows["b"]["id"]
+        table.put("c")
+        await informer.wait_until("c", bool, timeout=10)
+        assert (table.lists, informer.lister.complete) == (2, False)
+    assert "an event has an unidentifiable object: the metadata function raised KeyError: 'id'" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("columns", "problem"),
+    [
+        ({"revision": None}, "metadata.resourceVersion: it is missing"),
+        ({"revision": True}, "metadata.resourceVersion: it is missing"),
+        ({"socket": object()}, "cannot be encoded as JSON: TypeError: a value of type object"),
+        ({"note": "\ud800"}, "cannot be encoded as JSON: UnicodeEncodeError"),
+    ],
+)
+async def test_a_row_that_cannot_be_converted(columns, problem: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a row has a name but no version or no JSON form, it should be quarantined, not deleted, until it is fixed."""
+    table, seen = Table("a", "b"), Replay()
+    async with SharedInformer(table.source()) as informer:
+        await informer.add_handler(on_change=seen).wait_for_sync(timeout=1)
+        table.put("a", **columns)
+        await asyncio.sleep(5)
+        await informer.relist()
+        with pytest.raises(QuarantinedError, match=problem) as raised:
+            informer.lister.get("a")
+        table.put("a")
+        await asyncio.sleep(5)
+    assert raised.value.entry.fix_commands() == ()
+    assert [short(change)[0] for change in seen.calls] == ["add", "add", "quarantined", "add"]
+    assert [problem in message for message in caplog.messages] == [True, True], "one for the event, one for the list"
+
+
+async def test_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
+    """When the resource is sensitive, neither the metadata function's error nor an ERROR event should be quoted."""
+    error = {"type": "ERROR", "object": {"code": 500, "message": "hunter2"}}
+    source = scripted(
+        {"id": "hunter2"}, events=[error], resource=evolve(HOSTS, sensitive=True), metadata=lambda row: int(row["id"])
+    )
+    await source.list(ListOptions())
+    with pytest.raises(ApiError) as raised:
+        await receive(source)
+    assert "raised ValueError" in caplog.text
+    assert "hunter2" not in caplog.text + str(raised.value)
+
+
+def as_a_whole(_obj):
+    return [Problem(("ports",), '{"ssh":0}', "unusable", expected_types=("object",))]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"checks": [checks.duration("timeout")]}, {"checks": [as_a_whole]}, {"decode": lambda one: one["absent"]}],
+    ids=["a field", "a whole object", "no field"],
+)
+async def test_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> None:
+    """When the wrapper quarantines a row, neither the log nor the entry should offer a kubectl command."""
+    wrapper = DegradedListerWatcher(scripted(host(timeout="1")), **options)
+    await wrapper.list(ListOptions())
+    assert wrapper.quarantine["a"].fix_commands() == ()
+    assert "the object is not in a cluster; correct it at its source" in caplog.text
+    assert "kubectl" not in caplog.text
+
+
+async def test_an_overdue_list(caplog: pytest.LogCaptureFixture) -> None:
+    """When the list function hangs, it should be cancelled and retried, with an error that names it."""
+    delays = [HOUR, 0]
+
+    async def list_objects(_options):
+        await asyncio.sleep(delays.pop(0))
+        return {"items": None, "metadata": {"resourceVersion": "1"}}
+
+    async with SharedInformer(ListWatch(HOSTS, list_objects, Table().watch)) as informer:
+        await informer.wait_for_sync(timeout=125)
+    assert "the list function of hosts.v1.inventory.test did not return within 120 s" in caplog.messages[0]
+
+
+@pytest.mark.parametrize("suppressed", [(), (asyncio.CancelledError,)], ids=["cancelled", "suppresses it"])
+async def test_an_overdue_watch(suppressed, caplog: pytest.LogCaptureFixture) -> None:
+    """When the watch function hangs, each watch should fail with an error that names it, and never confirm the cache."""
+    table = Table("a")
+
+    async def watch_objects(_options):
+        with suppress(*suppressed):
+            await asyncio.Event().wait()
+        return
+        yield
+
+    async with SharedInformer(ListWatch(HOSTS, table.list, watch_objects, metadata=metadata)) as informer:
+        await informer.wait_for_sync(timeout=1)
+        table.put("b")
+        await informer.wait_until("b", bool, timeout=HOUR)
+        assert table.lists == 2, "only a list can find the row"
+    assert "the watch function of hosts.v1.inventory.test did not end after options.timeout" in caplog.messages[0]
+    assert "keeps waiting" not in caplog.text
+
+
+async def test_a_timeout_of_the_function_itself() -> None:
+    """When a function raises a TimeoutError of its own, that error should be passed on."""
+
+    async def list_objects(_options):
+        raise TimeoutError("the pool is exhausted")
+
+    with pytest.raises(TimeoutError, match="pool is exhausted"):
+        await ListWatch(HOSTS, list_objects, Table().watch).list(ListOptions())
+
+
+async def test_the_generator_is_closed() -> None:
+    """When the reader leaves a watch early, the watch function should clean up at once."""
+    closed = []
+
+    async def watch_objects(_options):
+        try:
+            yield {"type": "ADDED", "object": {}}
+        finally:
+            closed.append(True)
+
+    with pytest.raises(StreamBrokenError):
+        await receive(ListWatch(HOSTS, Table().list, watch_objects))
+    assert closed == [True]
+
+
+async def test_bookmarks_and_errors() -> None:
+    """When the function yields a BOOKMARK or an ERROR, they should mean what they do in the Kubernetes API."""
+    bookmark = {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": 9}}}
+    assert await receive(scripted(events=[bookmark], metadata=metadata)) == [Bookmark("9")]
+    with pytest.raises(ApiError, match="too old") as raised:
+        await receive(scripted(events=[{"type": "ERROR", "object": {"code": 410, "message": "too old"}}]))
+    assert raised.value.expired
+
+
+@pytest.mark.parametrize(
+    ("result", "fault"),
+    [
+        ([host()], "it returned a list"),
+        ({"metadata": {"resourceVersion": "1"}}, "no list of items"),
+        ({"items": {"a": host()}, "metadata": {"resourceVersion": "1"}}, "no list of items"),
+        ({"items": []}, "no resourceVersion"),
+        ({"items": [], "metadata": {"resourceVersion": None}}, "no resourceVersion"),
+    ],
+)
+async def test_a_list_of_the_wrong_shape(result: object, fault: str) -> None:
+    """When the list function returns another shape, the informer should end with an error that shows the right one."""
+    with pytest.raises(TypeError, match=rf"must return \{{'items'.*{fault}"):
+        async with SharedInformer(scripted(result=result)):
+            await asyncio.sleep(1)
+
+
+@pytest.mark.parametrize(
+    ("event", "outline"),
+    [
+        (None, "a NoneType"),
+        (host(), "a dict without 'object'"),
+        ({"type": "UPDATED", "object": host()}, "the type 'UPDATED'"),
+        ({"type": "BOOKMARK", "object": {"metadata": {}}}, "the type 'BOOKMARK'"),
+        ({"type": "ERROR", "object": {}}, "the type 'ERROR'"),
+    ],
+)
+async def test_an_event_of_the_wrong_shape(event: object, outline: str) -> None:
+    """When the watch function yields another shape, it should raise instead of losing the change."""
+    with pytest.raises(TypeError, match=f"must yield .* It yielded {outline}"):
+        await receive(scripted(events=[event]))
+
+
+async def test_functions_of_the_wrong_kind() -> None:
+    """When a function is of the wrong kind or takes other arguments, the error should say what is needed."""
+    table = Table()
+    with pytest.raises(TypeError, match="list_objects is called with 1 positional argument"):
+        ListWatch(HOSTS, lambda: None, table.watch)
+    with pytest.raises(TypeError, match="metadata must be a plain function"):
+        ListWatch(HOSTS, table.list, table.watch, metadata=table.list)
+    with pytest.raises(TypeError, match="must be a coroutine function"):
+        await ListWatch(HOSTS, lambda _: {}, table.watch).list(ListOptions())
+    with pytest.raises(TypeError, match=r"must be an async generator function .* returned a coroutine"):
+        await receive(ListWatch(HOSTS, table.list, table.list))
