@@ -171,9 +171,7 @@ class Lister(Generic[T]):
                 f"the values of index {index!r} are strings, not {value!r:.200}; write str(…) here and there"
             )
         if require_complete:
-            for state in states:
-                _index(index, state)  # a wrong name comes first
-            _require_complete(states)
+            _require_complete_index(index, states)
         found: builtins.list[Item[T]] = []
         for state in states:
             data = state.indexes.get(index)
@@ -182,7 +180,7 @@ class Lister(Generic[T]):
             if (bucket := data.buckets.get(value)) is not None:
                 found += bucket.values()
         if require_complete:
-            _require_complete(states)  # as in `list`
+            _require_complete_index(index, states)  # as in `list`
         return [item.object for item in found]
 
     def index_values(self, index: str, /) -> Collection[str]:
@@ -311,7 +309,19 @@ def _withheld(states: Sequence[State[T]], namespace: str | None, label_selector:
 
 def _require_complete(states: Sequence[State[T]], namespace: str | None = None, label_selector: str = "") -> None:
     if withheld := [entry.key for entry in _withheld(states, namespace, label_selector)]:
-        shown = ", ".join(withheld[:5]) + (", …" if len(withheld) > 5 else "")
-        raise IncompleteError(f"{len(withheld)} objects in scope cannot be read: {shown}", withheld)
+        raise IncompleteError(f"{len(withheld)} objects in scope cannot be read: {_first_keys(withheld)}", withheld)
     if unidentifiable := sum(state.unidentifiable for state in states):
         raise IncompleteError(f"{unidentifiable} objects have no usable key and may be in scope")
+
+
+def _require_complete_index(name: str, states: Sequence[State[T]]) -> None:
+    """Raise `IncompleteError` if any object is missing from an index, including one that the index function failed for."""
+    indexes = [_index(name, state) for state in states]  # an unknown index name is reported first
+    _require_complete(states)
+    if failed := [key for index in indexes for key in [*index.failed]]:
+        message = f"the function of index {name!r} failed for {len(failed)} objects: {_first_keys(failed)}"
+        raise IncompleteError(message, failed)
+
+
+def _first_keys(keys: Sequence[str]) -> str:
+    return ", ".join(keys[:5]) + (", …" if len(keys) > 5 else "")

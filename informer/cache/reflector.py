@@ -28,6 +28,7 @@ from informer.cache.reflector_state import (
     StreamingLists,
     WatchRecord,
 )
+from informer.cache.slow_calls import SlowCallWarning
 from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError, InformerError
 from informer.core.problems import excerpt
@@ -161,6 +162,7 @@ class Reflector(Generic[T]):
             unconfirmed_seconds=min(UNCONFIRMED_SECONDS, relist_period or math.inf),
             consistent_first_list=consistent_first_list,
         )
+        self._slow_call = SlowCallWarning(self._state.name, source.resource)
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
         self._watch_has_failed = False  # since the last healthy one
@@ -263,6 +265,8 @@ class Reflector(Generic[T]):
             raise
         except Exception as error:  # noqa: BLE001 - a source may raise anything
             return error
+        finally:
+            self._slow_call.cancel()
         return None
 
     def _schedule_relist(self) -> None:
@@ -367,8 +371,10 @@ class Reflector(Generic[T]):
                 raise StoreError from error
 
         options = evolve(options, request_timeout=self._request_timeout)
+        self._slow_call.expect_page(self._request_timeout)
         try:
             async for page in pages(self._source, options, add, name=self._state.name):
+                self._slow_call.expect_page(self._request_timeout)  # the timeout applies to each page separately
                 self._state.on_page(more=bool(page.continue_token))
                 versions.append(page.resource_version)
                 pending.unidentifiable += page.unidentifiable
@@ -376,6 +382,8 @@ class Reflector(Generic[T]):
             if error.expired and versions and options.limit is not None:
                 raise _TokenExpiredError(str(error)) from error
             raise
+        finally:
+            self._slow_call.cancel()
         # An aggregated API may give later pages newer versions. A watch from there would miss changes of the first page.
         return pending, versions[0]
 
@@ -390,6 +398,7 @@ class Reflector(Generic[T]):
             self._recovered()
 
     async def _check_version(self) -> None:
+        self._slow_call.expect_page(self._request_timeout)
         page = await self._source.list(ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout))
         if self._state.on_version(page.resource_version, asyncio.get_running_loop().time()) and not self._state.overdue:
             self._connection.confirmed()
@@ -413,8 +422,10 @@ class Reflector(Generic[T]):
             if state.renewals.allowed(clock()):
                 silence = timeouts.watch_silence(other_watches)
 
+        self._slow_call.expect_open_watch(options.request_timeout)
         with activity.reported_to(activity.Listener(idle.heard, on_connection)):
             async with self._source.watch(options) as events, idle:
+                self._slow_call.expect_end_of_watch(options.timeout)
                 opened = clock()
                 watch = state.on_watch_opened(options.timeout, opened)
                 if stream:

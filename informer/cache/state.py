@@ -148,7 +148,7 @@ class IndexData(Generic[T]):
 
     def empty_copy(self) -> IndexData[T]:
         """The same index over nothing."""
-        return IndexData(self.name, self.values, self.errors, failed=self.failed)
+        return IndexData(self.name, self.values, self.errors, failed=self.failed.copy())
 
     def put(self, item: Item[T]) -> None:
         """Put an object under its values, and under no others."""
@@ -158,14 +158,12 @@ class IndexData(Generic[T]):
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything, and it is logged
             # Stored and unindexed: a bug in one index function must not take an object from every reader.
             logged = self.failed.get(key)
-            self.drop(key)
-            self.failed[key] = item.resource_version
+            self.failed[key] = item.resource_version  # first, so that other threads never miss the object unawares
+            self._unindex(key)
             if logged != item.resource_version:
                 message = "index %r cannot be computed for %s; the object is under no value of it"
                 self.errors.error(error, message, self.name, key, extra={"key": key})
             return
-        if self.failed:
-            self.failed.pop(key, None)
         before = self.by_key.get(key, ())
         # Put first, then remove: another thread must at all times find an object under a value that it keeps.
         for value in found:
@@ -177,12 +175,17 @@ class IndexData(Generic[T]):
             self.by_key[key] = found
         elif before:
             del self.by_key[key]
+        if self.failed:
+            self.failed.pop(key, None)
 
     def drop(self, key: str) -> None:
         """Remove an object."""
+        self._unindex(key)
+        self.failed.pop(key, None)
+
+    def _unindex(self, key: str) -> None:
         for value in self.by_key.pop(key, ()):
             self._leave(value, key)
-        self.failed.pop(key, None)
 
     def _leave(self, value: str, key: str) -> None:
         bucket = self.buckets.get(value)
@@ -255,8 +258,6 @@ class StorePendingList(Generic[T]):
             if time_slice.expired():
                 await time_slice.yield_to_loop()
             if key not in found:
-                for index in new.indexes.values():
-                    index.failed.pop(key, None)
                 deltas[Removed] += compute_deltas(old.get(key), Deleted(key, "", "", None))
         had_any = bool(old.items or old.quarantined)
         for key, event in found.items():
@@ -284,6 +285,8 @@ class StorePendingList(Generic[T]):
                 for index in indexes.values():
                     index.put(item)
             new.indexes |= indexes
+        for index in new.indexes.values():  # forget the failures of objects that were deleted or quarantined
+            index.failed = {key: version for key, version in index.failed.items() if key in new.items}
         return new, deltas
 
 

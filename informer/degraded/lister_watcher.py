@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Generic, TypeVar, cast, overload
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from informer.checks.field_checks import Check, as_checks, require_metadata_checks
 from informer.core.objects import KubeObject, content_digest
+from informer.core.problems import REFUSED_AS_A_WHOLE, Problem
+from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.core.tasks import create_task
 from informer.degraded.quarantine import Quarantine, Transition
@@ -20,6 +22,7 @@ from informer.degraded.validator import Validator
 from informer.listerwatcher.origin import origin_of
 from informer.listerwatcher.paging import list_each
 from informer.listerwatcher.protocol import (
+    NOT_IN_A_CLUSTER,
     Bookmark,
     Deleted,
     Event,
@@ -117,6 +120,7 @@ class DegradedListerWatcher(Generic[T_co]):
             require_metadata_checks(checks)
         self._source = source
         self._origin = origin_of(source)
+        self._in_cluster: bool = getattr(source, "in_cluster", True)
         self._quarantine = Quarantine() if quarantine is None else quarantine
         self._bad = self._quarantine.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()
@@ -261,6 +265,8 @@ class DegradedListerWatcher(Generic[T_co]):
                 yield checked
             elif isinstance(event, Deleted):
                 yield self._deleted(event)
+            elif isinstance(event, dict):
+                raise self._wrong_type(event)
             else:
                 if isinstance(event, Bookmark) and event.initial_events_end and so_far is not None:
                     self._complete(so_far)
@@ -271,21 +277,40 @@ class DegradedListerWatcher(Generic[T_co]):
         quarantine = self._quarantine
         if isinstance(item, Withheld):
             return Withheld(item.key, item.uid, item.resource_version, quarantine.add(item.entry))
-        suspect = item.key in self._bad
-        if suspect and (known := quarantine.known_bad(item)) is not None:
-            return Withheld(item.key, item.uid, item.resource_version, quarantine.seen_again(known))
+        try:
+            raw = item.object.raw
+        except AttributeError:
+            raise self._wrong_type(item) from None
         if not self._warned:
-            self._validator.misspelt.look_into(item.object.raw)
+            self._validator.misspelt.look_into(raw)
+        # A quarantined object is validated again even if it has not changed, because the verdict may depend on state
+        # outside the object, such as a set of known-bad keys.
         value, problems = self._validator(item.object)
         if problems:
-            return Withheld(item.key, item.uid, item.resource_version, quarantine.record(item, problems))
-        if suspect:
+            return Withheld(item.key, item.uid, item.resource_version, self._record(item, problems))
+        if item.key in self._bad:
             quarantine.drop_if_replaced(item.key, item.uid)
             quarantine.clear(item.key, Transition.RECOVERED)
         if self._validator.decode is None:
             return cast("Item[T_co]", item)
-        digest = content_digest(item.object.raw)  # tells an unchanged value on a relist, where T has no equality
+        digest = content_digest(raw)  # tells an unchanged value on a relist, where T has no equality
         return Item(item.key, item.uid, item.resource_version, item.labels, cast("T_co", value), digest)
+
+    def _record(self, item: Item[KubeObject], problems: Sequence[Problem]) -> QuarantinedObject:
+        """Add an invalid object to the quarantine, or refresh its entry, and return the entry."""
+        known = self._quarantine.known_bad(item)
+        if known is not None and known.problems == tuple(problems):
+            return self._quarantine.seen_again(known)
+        if not self._in_cluster:
+            problems = [_without_kubectl(problem) for problem in problems]
+        return self._quarantine.record(item, problems)
+
+    def _wrong_type(self, item: object) -> TypeError:
+        found = f"an Item of a {type(item.object).__name__}" if isinstance(item, Item) else f"a {type(item).__name__}"
+        return TypeError(
+            f"the source of {self.resource} produced {found}, but a DegradedListerWatcher needs each object as an Item"
+            " of a KubeObject; informer.ListWatch makes such a source from functions that return plain dicts"
+        )
 
     def _deleted(self, event: Deleted[KubeObject]) -> Deleted[T_co]:
         entry = self._quarantine.get(event.key)
@@ -300,3 +325,10 @@ class DegradedListerWatcher(Generic[T_co]):
             except Exception:  # noqa: BLE001 - a deletion is applied whatever the last state was
                 last = None
         return Deleted(event.key, event.uid, event.resource_version, cast("T_co | None", last))
+
+
+def _without_kubectl(problem: Problem) -> Problem:
+    """Mark a problem so that no kubectl command is suggested for it. A check's own `no_command` advice is kept."""
+    if problem.no_command and problem.no_command != REFUSED_AS_A_WHOLE:  # that text recommends `kubectl edit`
+        return problem
+    return evolve(problem, no_command=NOT_IN_A_CLUSTER)

@@ -16,6 +16,7 @@ from informer.models.reader import UnfitError
 
 # More than this of one object are counted, not kept: a map of 100,000 bad values is one bad object.
 _MOST = 100
+_WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
 
 
 class Validator:
@@ -92,17 +93,20 @@ def _can_be_compiled(step: str | None) -> bool:
 
 
 def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
+    result: Iterable[Problem] = ()
     try:
-        found = list(check(obj))
+        result = check(obj)
+        found = list(result)
     except MemoryError:
         raise
     except RecursionError:
         return [Problem((), "", f"nested too deeply for {_name(check)}")]
     except Exception as error:  # noqa: BLE001 - whatever a check raises is about this one object
-        return [Problem((), "", f"{_name(check)} raised {decode_errors.describe_bug(error)}")]
+        hint = "" if isinstance(result, Iterable) else _WHAT_TO_RETURN
+        return [Problem((), "", f"{_name(check)} raised {decode_errors.describe_bug(error)}{hint}")]
     if all(isinstance(problem, Problem) for problem in found):
         return found
-    return [Problem((), "", f"{_name(check)} must return problems and returned something else")]
+    return [Problem((), "", f"{_name(check)} must return problems and returned something else{_WHAT_TO_RETURN}")]
 
 
 def _merge(problems: list[Problem], more: Iterable[Problem]) -> None:

@@ -25,6 +25,11 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
     # Only a method that names the argument: a wrapper that passes on `**kwargs` expects to find the items in the page.
     streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
     page = await (fetch(options, on_item=on_item) if streams else fetch(options))
+    if isinstance(page, dict | list):
+        raise TypeError(
+            f"list() of the source of {source.resource} must return a Page, not a {type(page).__name__};"
+            " informer.ListWatch makes a source from functions that return plain dicts"
+        )
     time_slice = TimeSlice()
     for item in page.items:
         if time_slice.expired():

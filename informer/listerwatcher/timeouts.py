@@ -21,6 +21,9 @@ WATCH = 300.0
 """The default of `watch_timeout`: the server is asked to end each watch after this to twice as long."""
 WATCH_GRACE = 30.0
 """A watch may last this much longer than was asked for before it counts as dead."""
+SLOW_CALL_GRACE = 60.0
+"""How long a call of a source may outlast its timeout before a warning is logged. This exceeds `WATCH_GRACE`, so that a
+source which enforces its timeouts fails first."""
 WATCH_OVERDUE = 15.0
 """A silent watch that has not ended this long after it was due gets a new connection, once, before it counts as dead."""
 WATCH_SILENCE = 75.0

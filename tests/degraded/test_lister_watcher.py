@@ -215,8 +215,8 @@ def test_a_quarantine_belongs_to_one_wrapper():
         degraded(quarantine=quarantine)
 
 
-async def test_known_bad_is_not_judged_again():
-    """When uid, version and bytes are those of the entry, it should stay bad without a second look."""
+async def test_every_list_validates_a_quarantined_object():
+    """When a list has a quarantined object, it should be validated again, whether or not it has changed."""
     looks: list[str] = []
 
     def decode(obj: KubeObject) -> None:
@@ -247,7 +247,7 @@ async def test_known_bad_is_not_judged_again():
     for _ in range(7):
         await source.list(FIRST)
         seen.append((len(looks), source.quarantine["team-a/b"].times_seen))
-    assert seen == [(1, 1), (1, 2), (1, 3), (2, 4), (3, 5), (4, 6), (5, 7)]
+    assert seen == [(number, number) for number in range(1, 8)]
 
 
 async def test_repaired_bytes_under_the_same_version_recover():

@@ -1,0 +1,223 @@
+"""What the author of a source, a check or an index function learns when that code misbehaves."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+from attrs import evolve
+
+from informer import (
+    DegradedListerWatcher,
+    IncompleteError,
+    InformerOptions,
+    Item,
+    KubeObject,
+    ListOptions,
+    Page,
+    Problem,
+    Resource,
+    SharedInformer,
+    checks,
+)
+from informer.cache.lister import Lister
+from tests.degraded.support import Scripted, receive, widget
+from tests.support import TIMEOUT_CHECK, WIDGETS, Bench, Replay, bad, gone, good, names, obj, source
+
+HOUR = 3600
+
+
+@pytest.mark.parametrize("initial_list", ["list", "stream"])
+async def test_a_decoder_that_failed_once(initial_list) -> None:
+    """When `decode` has failed once for a valid object, the next list should admit the unchanged object."""
+    errors = [OSError("the lookup failed")]
+
+    def decode(one: KubeObject) -> KubeObject:
+        if errors:
+            raise errors.pop()
+        return one
+
+    wrapper = DegradedListerWatcher(source("a"), decode=decode)
+    async with SharedInformer(wrapper, options=InformerOptions(initial_list=initial_list)) as informer:
+        await informer.wait_for_sync(timeout=5)
+        assert [*wrapper.quarantine] == ["default/a"]
+        await informer.relist()
+        assert (names(informer.lister.list()), [*wrapper.quarantine]) == (["a"], [])
+
+
+@pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, sensitive=True)], ids=["plain", "sensitive"])
+async def test_unchanged_problems_are_silent(resource: Resource, caplog: pytest.LogCaptureFixture) -> None:
+    """When a relist finds the same problems again, it should cause no log line, handler call or notification."""
+    fake, seen, notified = source("good", resource=resource), Replay(), []
+    fake.create("bad", {"timeout": "1"})
+    wrapper = DegradedListerWatcher(fake, checks=[TIMEOUT_CHECK])
+    async with SharedInformer(wrapper) as informer:
+        await informer.add_handler(on_change=seen).wait_for_sync(timeout=5)
+        assert (len(seen.calls), len(caplog.records)) == (2, 1)
+        with wrapper.quarantine.subscribe(notified.append):
+            await informer.relist()
+            await informer.relist()
+        await asyncio.sleep(1)
+        assert (len(seen.calls), len(caplog.records), notified) == (2, 1, [])
+        assert wrapper.quarantine["default/bad"].times_seen == 3
+
+
+async def test_changed_problems_of_an_unchanged_object() -> None:
+    """When a relist finds other problems in an unchanged object, handlers should be told of them."""
+    keys, summaries = {"default/a"}, []
+    fake = source()
+    fake.create("a", {"timeout": "1"})
+    async with SharedInformer(DegradedListerWatcher(fake, checks=[checks.known_bad(keys), TIMEOUT_CHECK])) as informer:
+        informer.add_handler(on_quarantined=lambda _, entry: summaries.append(entry.summary))
+        await informer.wait_for_sync(timeout=5)
+        keys.clear()
+        await informer.relist()
+        await asyncio.sleep(1)
+    assert [("known-bad" in text, "missing unit" in text) for text in summaries] == [(True, True), (False, True)]
+
+
+@pytest.mark.parametrize("item", [Item("a", "", "1", {}, {"port": 1}), {"port": 1}], ids=["in an Item", "bare"])
+async def test_dicts_under_the_wrapper(item: object) -> None:
+    """When a source lists or yields dicts, the wrapper should raise a TypeError that names KubeObject and ListWatch."""
+    wrapper = DegradedListerWatcher(Scripted([item], events=[item]), checks=[])
+    with pytest.raises(TypeError, match=r"dict.*KubeObject.*ListWatch"):
+        await wrapper.list(ListOptions())
+    with pytest.raises(TypeError, match=r"dict.*KubeObject.*ListWatch"):
+        await receive(wrapper)
+
+
+@pytest.mark.parametrize("result", [[], {"items": []}])
+async def test_a_list_that_is_not_a_page(result: object) -> None:
+    """When `list()` returns a list or a dict, the informer should end with an error that names Page and ListWatch."""
+
+    class Plain(Scripted):
+        async def list(self, _options: ListOptions) -> object:
+            return result
+
+    with pytest.raises(TypeError, match=r"must return a Page.*ListWatch"):
+        async with SharedInformer(Plain()):
+            await asyncio.sleep(1)
+
+
+class Slow:
+    """A source that ignores its timeouts. Each step takes the given number of seconds."""
+
+    resource = WIDGETS
+
+    def __init__(self, *, page: float = 0, pages: int = 1, opening: float = 0, stream: float | None = None) -> None:
+        self.page, self.pages, self.opening, self.stream = page, pages, opening, stream
+        self.calls = 0
+
+    async def list(self, options: ListOptions) -> Page[KubeObject]:
+        self.calls += 1
+        await asyncio.sleep(self.page)
+        number = int(options.continue_token or 1)
+        return Page([widget(f"w{number}")], "1", str(number + 1) if number < self.pages else "")
+
+    @asynccontextmanager
+    async def watch(self, options):
+        async def events():
+            await asyncio.sleep(self.stream or options.timeout)
+            for event in ():
+                yield event
+
+        self.calls += 1
+        await asyncio.sleep(self.opening)
+        yield events()
+
+
+@pytest.mark.parametrize(
+    ("step", "calls", "text"),
+    [
+        ("page", 1, "list() has not returned after 180 s, although options.request_timeout is 120 s"),
+        ("opening", 2, "watch() has not opened its stream after 180 s, although options.request_timeout is 120 s"),
+        ("stream", 2, "watch() has not ended after"),
+    ],
+)
+async def test_an_overdue_call(step: str, calls: int, text: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When a call of a source takes an hour, there should be one warning that names it, and it should not be cancelled."""
+    slow = Slow(**{step: HOUR})
+    async with SharedInformer(slow) as informer:
+        await asyncio.sleep(HOUR - 1)
+        assert slow.calls == calls
+        setattr(slow, step, 0)
+        await asyncio.sleep(HOUR)
+        assert (informer.health.state, names(informer.lister.list())) == ("live", ["w1"])
+    (record,) = caplog.records
+    assert record.levelname == "WARNING"
+    assert record.getMessage().startswith(f"widgets.v1.example.test: the source's {text}")
+
+
+async def test_slow_calls_within_their_timeouts(caplog: pytest.LogCaptureFixture) -> None:
+    """When each page and each watch keeps its timeout, nothing should be logged, nor after the informer has ended."""
+    async with SharedInformer(Slow(page=110, pages=5, opening=110)) as informer:
+        await asyncio.sleep(HOUR)
+        assert len(informer.lister) == 5
+    await asyncio.sleep(HOUR)
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize(
+    ("result", "text"),
+    [
+        (None, "'NoneType' object is not iterable"),
+        (True, "'bool' object is not iterable"),
+        (Problem((), "", "wrong"), "'Problem' object is not iterable"),
+        ("wrong", "must return problems and returned something else"),
+    ],
+)
+async def test_a_check_that_returns_something_else(result: object, text: str) -> None:
+    """When a check returns anything but a collection of problems, the message should say what it has to return."""
+    (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: result]).list(ListOptions())).items
+    assert text in item.entry.summary
+    assert item.entry.summary.endswith("a check returns a list of its problems, or [] for a valid object")
+
+
+async def test_a_check_that_raises() -> None:
+    """When a check raises a TypeError of its own, the message should not blame its return value."""
+    (item,) = (await DegradedListerWatcher(source("a"), checks=[lambda _: list(None)]).list(ListOptions())).items
+    assert "is not iterable" in item.entry.summary
+    assert "a check returns" not in item.entry.summary
+
+
+async def indexed() -> tuple[Bench, Lister[KubeObject]]:
+    """A cache whose index function raises for the object `b`."""
+    bench = Bench()
+    bench.cache.add_index("team", lambda one: [one["spec"]["team"]])
+    await bench.relist(good(obj("a", team="x")), good(obj("b")))
+    return bench, Lister(WIDGETS, {"": bench.cache})
+
+
+async def test_an_index_function_that_raises() -> None:
+    """When an index function has raised for an object, a complete read of that index, and only that, should raise."""
+    bench, lister = await indexed()
+    bench.cache.add_index("name", lambda one: [one.name])
+    for _ in range(2):
+        with pytest.raises(IncompleteError, match="index 'team' failed for 1 objects: ns/b") as raised:
+            lister.by_index("team", "x", require_complete=True)
+        assert raised.value.keys == ["ns/b"]
+        await bench.relist(good(obj("a", team="x")), good(obj("b")))
+    assert names(lister.by_index("team", "x")) == ["a"]
+    assert names(lister.by_index("name", "b", require_complete=True)) == ["b"]
+    assert names(lister.list(require_complete=True)) == ["a", "b"]
+
+
+@pytest.mark.parametrize("how", ["update", "delete", "update in a list", "missing from a list", "quarantine, delete"])
+async def test_an_index_becomes_complete_again(how: str) -> None:
+    """When the object that an index function raised for is fixed or gone, a complete read should succeed again."""
+    bench, lister = await indexed()
+    a, fixed = good(obj("a", team="x")), good(obj("b", 2, team="y"))
+    match how:
+        case "update":
+            bench.cache.apply(fixed)
+        case "delete":
+            bench.cache.apply(gone(obj("b")))
+        case "update in a list":
+            await bench.relist(a, fixed)
+        case "missing from a list":
+            await bench.relist(a)
+        case _:
+            await bench.relist(a, bad(obj("b", 2)))
+            bench.cache.apply(gone(obj("b")))
+    assert names(lister.by_index("team", "x", require_complete=True)) == ["a"]
