@@ -201,8 +201,11 @@ class Reflector(Generic[T]):
         """End the current backoff, unless the server has asked for it: the caller knows that the server is back."""
         self._backoff.interrupt()
 
-    async def run(self) -> None:
+    async def run(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
         """Run until cancelled.
+
+        Args:
+            is_stopping: Returns True once the informer is being stopped, in case the source suppresses the cancellation.
 
         Raises:
             Exception: the store raised it, or it is a bug. After any other error of the source, the reflector tries
@@ -215,7 +218,7 @@ class Reflector(Generic[T]):
                 if clock() + EARLY >= self._relist_at:
                     self._relist_at = math.inf
                     self._state.request_list(LIST_ATTEMPTS if self._waiting else 1)
-                await self._request(self._state.next_phase(clock()))
+                await self._request(self._state.next_phase(clock()), is_stopping)
         except StoreError as failure:
             raise (failure.__cause__ or failure) from None
         finally:
@@ -229,10 +232,12 @@ class Reflector(Generic[T]):
                 published.set_exception(InformerError("the informer stopped before it could list again"))
                 published.exception()  # or asyncio logs it when the caller has given up
 
-    async def _request(self, phase: Phase) -> None:
+    async def _request(self, phase: Phase, is_stopping: Callable[[], bool]) -> None:
         """Send one request, and wait if it fails."""
         self._phase = phase
         error = await self._send(phase)
+        if is_stopping():
+            raise asyncio.CancelledError
         self._recorder.request(phase.verb, "ok" if error is None else _outcome(error))
         if error is None:
             return

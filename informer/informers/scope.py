@@ -85,7 +85,7 @@ class Scope(Generic[T]):
         """List and watch, in tasks of the informer."""
         assert self.reflector is not None
         assert self.connection is not None
-        loops = {"reflector": self.reflector.run()}
+        loops = {"reflector": self.reflector.run(lambda: tasks.ending)}
         if self.options.resync_period is not None:
             loops["resync"] = _resync(self.cache, self.options.resync_period)
         if self.options.on_unhealthy is not None:
