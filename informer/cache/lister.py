@@ -40,6 +40,13 @@ class Lister(Generic[T]):
         self._caches = caches  # by namespace; the informer adds and removes them, perhaps in another thread
         self._only = caches.get("")  # unless the informer was made for several namespaces
         self._namespace = namespace  # that of `_only`, unless it has all
+        self._closed = False
+
+    def _close(self) -> None:
+        """Let go of the caches, because the informer was removed. Every later read raises instead of finding nothing."""
+        self._closed = True
+        self._only = None
+        self._caches = {}
 
     def _followed(self) -> dict[str, Cache[T]]:
         """The caches, without those of namespaces that are still being added."""
@@ -53,6 +60,8 @@ class Lister(Generic[T]):
         if cache is not None and cache.synced:
             return (cache.state,)
         caches = self._followed()
+        if self._closed:
+            raise NotFollowedError(f"the informer of {self._resource} was removed; ask the factory for a new one")
         if namespace is not None and self._only is None:
             if namespace not in caches:
                 raise self._not_followed(namespace, caches)
@@ -69,12 +78,16 @@ class Lister(Generic[T]):
     @property
     def synced(self) -> bool:
         """True once the first list is in the cache; until then, reads raise."""
-        return self._only.synced if self._only else all(cache.synced for cache in self._followed().values())
+        if only := self._only:
+            return only.synced
+        return all(cache.synced for cache in self._followed().values()) and not self._closed
 
     @property
     def complete(self) -> bool:
         """True if what is not found here does not exist: synced, nothing withheld, every item with a usable key."""
-        return self._only.complete if self._only else all(cache.complete for cache in self._followed().values())
+        if only := self._only:
+            return only.complete
+        return all(cache.complete for cache in self._followed().values()) and not self._closed
 
     @overload
     def get(self, name: str, *, namespace: str = "") -> T: ...
@@ -243,8 +256,9 @@ class Lister(Generic[T]):
         Raises:
             NotSyncedError: before the first sync.
         """
-        if self._only is not None and self._only.synced:
-            return len(self._only.state.items)
+        only = self._only
+        if only is not None and only.synced:
+            return len(only.state.items)
         return sum(len(state.items) for state in self._states())
 
     def __bool__(self) -> bool:  # a lister of an empty cache is still a lister

@@ -96,7 +96,8 @@ class _InformerRecorder(Recorder):
         self.counts["informer_merged_changes", ()] += count
 
     def close(self) -> None:
-        self.collector.recorders.pop(self.labels, None)
+        if self.collector.recorders.get(self.labels) is self:  # a successor may have the labels by now
+            del self.collector.recorders[self.labels]
 
 
 @define(eq=False)

@@ -53,6 +53,10 @@ class Health:
     namespaces: Mapping[str, Health] = field(factory=dict, kw_only=True, eq=False, repr=False)
 
 
+REMOVED = Health("stopped", False, False, 0, 0.0, None, None, 0)
+"""The health of an informer that was removed from its factory."""
+
+
 def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, empty: bool, ended: bool) -> Health:
     """Return the health of an informer of several namespaces; the keywords describe the whole."""
     if not namespaces:  # the last one was removed: there is nothing to follow, and nothing is missing

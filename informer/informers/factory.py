@@ -305,6 +305,38 @@ class InformerFactory:
         self._informers[selection] = (decoding, informer)
         return informer
 
+    async def remove_informer(self, informer: SharedInformer[Any], /) -> None:
+        """Stop one informer and remove it from the factory, like controller-runtime's `RemoveInformer`.
+
+        The informer's watch, cache and metric series are released, and the other informers keep running. Its handlers
+        are cancelled and receive no deletes; a handler that calls this method is cancelled too. Afterwards, reads from
+        its lister raise `NotFollowedError`, and `InformerFactory.informer` creates a new informer for that selection.
+
+        Informers are shared, so this removes the informer for every caller that has requested it. Removing it a second
+        time has no effect.
+
+        Args:
+            informer: An informer that this factory has returned.
+
+        Raises:
+            RuntimeError: A controller, singleton or `Drainer` depends on the informer's events. Code that only reads
+                the lister cannot be detected.
+            ValueError: The informer does not belong to this factory.
+            TypeError: The argument is not an informer.
+        """
+        if not isinstance(informer, SharedInformer):
+            raise TypeError(f"remove_informer takes what factory.informer() returned, not a {type(informer).__name__}")
+        if informer._removed:  # noqa: SLF001 - not for users
+            await informer.stopped()
+            return
+        selection = next((key for key, (_, known) in self._informers.items() if known is informer), None)
+        if selection is None:
+            raise ValueError(f"the informer of {informer.name} does not belong to this factory")
+        if users := informer._controllers():  # noqa: SLF001
+            raise RuntimeError(f"the informer of {informer.name} cannot be removed: it is used by {', '.join(users)}")
+        del self._informers[selection]
+        await informer._leave_factory()  # noqa: SLF001
+
     def _make(self, selection: _Selection, decoding: _Decoding) -> SharedInformer[Any]:
         source: ListerWatcher[Any] | PerNamespace[Any]
         if isinstance(selection.namespace, str):

@@ -13,7 +13,6 @@ from informer.core.functions import is_asynchronous
 from informer.informers.options import InformerOptions
 from informer.informers.scope import PerNamespace
 from informer.informers.shared_informer import SharedInformer
-from informer.listerwatcher.origin import origin_of
 from informer.listerwatcher.protocol import ListerWatcher
 from informer.models.reader import ModelledObject, Reader
 
@@ -31,7 +30,7 @@ class ModelInformer(SharedInformer[Any]):
     ) -> None:
         super().__init__(source, options=options)
         self.reader = reader
-        self._lister = _Instances(self.resource, self._caches, origin_of(self._source).namespace)
+        self._lister = _Instances(self.resource, self._caches, self._origin.namespace)
         self._queue_type = _InstanceQueue
 
     def add_index(self, name: str, values: Callable[[Any], Iterable[str]], /) -> Index[Any]:

@@ -33,7 +33,7 @@ from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 from informer.core.tasks import create_task
-from informer.health.status import Health, combine
+from informer.health.status import REMOVED, Health, combine
 from informer.informers import waiting
 from informer.informers.options import InformerOptions
 from informer.informers.scope import PerNamespace, Scope, display_name
@@ -82,7 +82,10 @@ class SharedInformer(Generic[T]):
         self._lifetime: BackgroundTasks | None = None  # its own, or that of a factory
         self._in_factory = False
         self._tasks = BackgroundTasks()  # of its scopes and handlers; together one task of the lifetime
+        self._task: asyncio.Task[None] | None = None  # that one task, while it runs
         self._begun = False
+        self._removed = False
+        self._controller_handlers: list[Registration] = []
         self._ended = asyncio.Event()
         self._bug: BaseException | None = None
         self._handlers: HandlerRegistry[T] = HandlerRegistry()
@@ -99,9 +102,12 @@ class SharedInformer(Generic[T]):
                 self._add_scope(namespace, source.source(namespace), source.options(namespace))
         else:
             self._add_scope("", source, self._options)
-        self._source = self._all()[0].source  # all have the same resource and shard
+        first = self._all()[0].source  # all scopes have the same resource, shard and server
+        self._resource = first.resource
+        self._shard: Shard | None = getattr(first, "shard", None)
+        self._origin = origin_of(first)
         # For this package: the values as the caches have them. Of an informer with a model, users get the instances.
-        self.stored = self._lister = Lister(self.resource, self._caches, origin_of(self._source).namespace)
+        self.stored = self._lister = Lister(self.resource, self._caches, self._origin.namespace)
         self.reader: Reader[T] | None = None
         self.decode: object = None  # as it was passed to a factory
         self._queue_type: type[DeltaQueue[T]] = DeltaQueue
@@ -181,23 +187,59 @@ class SharedInformer(Generic[T]):
         self._begun = True
         for scope in self._all():
             scope.begin()
-        running = _run(self._tasks, self._handlers, self.scopes, self.name, origin_of(self._source).server)
-        lifetime.spawn(running, f"informer {self.name}", self._end)
+        running = _run(self._tasks, self._handlers, self.scopes, self.name, self._origin.server)
+        self._task = lifetime.spawn(running, f"informer {self.name}", self._end)
 
     def _end(self, bug: BaseException | None) -> None:
         self._bug = bug
+        self._task = None
         self._ended.set()
         self._handlers.stop()
         for scope in self._all():
             scope.end(bug)
+        if self._removed:
+            self._release()
+
+    def _controllers(self) -> Sequence[str]:
+        """Return the names of the controllers, singletons and drains that depend on this informer's events."""
+        return sorted({one.name for one in self._handlers.registered if one in self._controller_handlers})
+
+    async def _leave_factory(self) -> None:
+        """Stop this informer without stopping the other informers of its factory, and release its cache.
+
+        `_end` does the cleanup, so it also happens if the caller is cancelled, as one of this informer's handlers is.
+        """
+        self._removed = True
+        self._lister._close()  # noqa: SLF001 - not for users
+        self.stored._close()  # noqa: SLF001 - a separate lister if the informer has a model
+        for scope in self._all():
+            scope.wanted_by = 0  # a pending `InformerFactory.wait_for_sync` must not fail because of this scope
+            scope.cache.recorder.close()  # now, so that a replacement informer gets the same metric labels
+        if self._task is None:  # the factory has stopped already
+            self._release()
+        else:
+            assert self._lifetime is not None
+            await self._lifetime.cancel([self._task])
+
+    def _release(self) -> None:
+        """Drop the references to the caches, quarantines and pending changes, since callers may keep the informer."""
+        self.scopes.clear()
+        self._caches.clear()
+        self._handlers = HandlerRegistry()
+        self._tasks = BackgroundTasks()  # the old group refers to its cancelled task, whose traceback refers to a scope
 
     @property
     def _ending(self) -> bool:
-        return self._ended.is_set() or self._tasks.ending
+        return self._removed or self._ended.is_set() or self._tasks.ending
 
     def _require_started(self) -> None:
         if not self._begun:
             raise InformerError(f"the informer of {self.name} was not started; use it in `async with`")
+        self._require_not_removed()
+
+    def _require_not_removed(self) -> None:
+        if self._removed:
+            raise InformerError(f"the informer of {self.name} was removed from its factory")
 
     # ------------------------------------------------------------------ reading
 
@@ -269,12 +311,14 @@ class SharedInformer(Generic[T]):
     def add_stored_handler(self, on_change: Callable[[Change[Any]], object], name: str) -> Registration:
         """Add a handler that gets the values as the caches have them: for a controller. Others call `add_handler`."""
         callbacks = Callbacks(None, None, None, on_change, None)
-        return self._add_handler(name, callbacks, self._new_queue(DeltaQueue), in_thread=False)
+        handler = self._add_handler(name, callbacks, self._new_queue(DeltaQueue), in_thread=False)
+        self._controller_handlers.append(handler)
+        return handler
 
     def _add_handler(
         self, name: str, callbacks: Callbacks[T], queue: DeltaQueue[T], *, in_thread: bool
     ) -> Registration:
-        handler = Handler(name, callbacks, queue, in_thread, ErrorLog(_log, self._source.resource.sensitive))
+        handler = Handler(name, callbacks, queue, in_thread, ErrorLog(_log, self.resource.sensitive))
         self._handlers.add(handler)
         return handler
 
@@ -331,11 +375,12 @@ class SharedInformer(Generic[T]):
             await waiting.for_sync(self.scopes[""], timeout)
         else:
             await waiting.for_sync_of_all(self._all(), timeout)
+            self._require_not_removed()
 
     @property
     def readable(self) -> bool:
         """True once it is synced and every index is built, as `wait_for_sync` waits for."""
-        return all(scope.cache.readable for scope in self._all())
+        return not self._removed and all(scope.cache.readable for scope in self._all())
 
     def sync_error_text(self) -> str:
         """Say in one line why this informer is not synced."""
@@ -383,6 +428,7 @@ class SharedInformer(Generic[T]):
             await waiting.for_version(self._scope_of(namespace), resource_version, timeout)
         else:
             await waiting.for_each(self._all(), lambda scope: waiting.for_version(scope, resource_version, timeout))
+            self._require_not_removed()
 
     async def wait_until(
         self,
@@ -484,7 +530,7 @@ class SharedInformer(Generic[T]):
         await self._tasks.cancel(scope.tasks)
         scope.end()
         _, deletes = await scope.cache.collect().build(TimeSlice(), initial=False)  # as for an empty list
-        del self._caches[namespace]
+        self._caches.pop(namespace, None)  # already gone if the whole informer was removed meanwhile
         self._handlers.put_list(deletes, awaited=scope.cache.awaited)
 
     def _require_several(self) -> PerNamespace[T]:
@@ -502,6 +548,7 @@ class SharedInformer(Generic[T]):
         if not self._begun or self._ending:
             raise InformerError(f"the informer of {self.name} is not running")
         await waiting.for_each(self._all(), Scope.relist)
+        self._require_not_removed()
 
     def reconnect(self, *, silent_for: float) -> None:
         """Open the watch again if nothing has come for so many seconds, though something should have. It costs one request."""
@@ -519,7 +566,7 @@ class SharedInformer(Generic[T]):
     @property
     def resource(self) -> Resource:
         """The resource that is listed and watched."""
-        return self._source.resource
+        return self._resource
 
     @property
     def name(self) -> str:
@@ -529,8 +576,7 @@ class SharedInformer(Generic[T]):
     @property
     def shard(self) -> Shard | None:
         """The part of all objects that it follows; None for all."""
-        found: Shard | None = getattr(self._source, "shard", None)
-        return found
+        return self._shard
 
     @property
     def size(self) -> int:
@@ -545,9 +591,12 @@ class SharedInformer(Generic[T]):
     @property
     def health(self) -> Health:
         """Its present health; safe to read at any time and from any thread."""
+        scopes = self.scopes.copy()
+        if self._removed:
+            return REMOVED
         if self._per_namespace is None:
-            return self.scopes[""].health
-        each = {namespace: scope.health for namespace, scope in self.scopes.copy().items()}
+            return scopes[""].health
+        each = {namespace: scope.health for namespace, scope in scopes.items()}
         lister, ended = self._lister, self._ended.is_set()
         return combine(each, synced=lister.synced, complete=lister.complete, empty=not self.size, ended=ended)
 

@@ -1,0 +1,247 @@
+"""Removing one informer from a running factory."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import weakref
+from collections import Counter
+from collections.abc import AsyncIterator
+
+import pytest
+from attrs import frozen
+from prometheus_client import CollectorRegistry, generate_latest
+
+from eviction import Drainer
+from informer import InformerError, InformerFactory, InformerOptions, Metadata, NotFollowedError, SharedInformer
+from informer.resources import NODES, POD_DISRUPTION_BUDGETS
+from informer.testing import FakeApiServer, FakeListerWatcher
+from tests.controller.managing import Calls, managing, named
+from tests.support import CLUSTERS, PODS, TIMEOUT_CHECK, WIDGETS, names, source
+
+
+@frozen
+class Widget:
+    metadata: Metadata
+
+
+EVERY_KIND = pytest.mark.parametrize(
+    "options", [{}, {"model": Widget}, {"namespace": ["shop", "mall"]}], ids=["plain", "model", "namespaces"]
+)
+
+
+@pytest.fixture
+async def server() -> AsyncIterator[FakeApiServer]:
+    async with FakeApiServer([WIDGETS, PODS, NODES, POD_DISRUPTION_BUDGETS]) as server:
+        server.create(WIDGETS, named("shop/a"))
+        server.create(WIDGETS, named("shop/invalid") | {"spec": {"timeout": "1"}})
+        yield server
+
+
+@pytest.fixture
+def registry() -> CollectorRegistry:
+    return CollectorRegistry()
+
+
+@pytest.fixture
+async def factory(server: FakeApiServer, registry: CollectorRegistry) -> AsyncIterator[InformerFactory]:
+    async with server.api_client() as api:
+        factory = InformerFactory(api, options=InformerOptions(registry=registry))
+        await factory.start()
+        yield factory
+        await factory.stop()
+        assert await factory.stopped() is None
+
+
+@EVERY_KIND
+async def test_the_others_continue(server, factory, registry, options) -> None:
+    """When an informer is removed, its requests, handler calls and series should end, and the others go on."""
+    widgets, pods, changes = factory.informer(WIDGETS, **options), factory.informer(PODS), []
+    await widgets.add_handler(on_change=changes.append).wait_for_sync(timeout=5)
+    assert b"widgets" in generate_latest(registry)
+    changes.clear()
+
+    await factory.remove_informer(widgets)
+    await asyncio.sleep(1)
+    before = len(server.requests)
+    server.create(WIDGETS, named("shop/b"))
+    server.create(PODS, named("shop/web"))
+    await asyncio.sleep(700)
+
+    assert {request.path for request in server.requests[before:]} == {"/api/v1/pods"}
+    assert (factory.informers, names(pods.lister.list()), changes) == ([pods], ["web"], [])
+    assert b"widgets" not in generate_latest(registry)
+    assert (widgets.health.state, await widgets.stopped()) == ("stopped", None)
+
+
+@EVERY_KIND
+async def test_a_removed_informer_never_looks_empty(factory, options) -> None:
+    """When a removed informer is used, it should raise and not report that objects are absent."""
+    widgets = factory.informer(WIDGETS, **options)
+    index = widgets.add_index("all", lambda _: ["x"])
+    await widgets.wait_for_sync(timeout=5)
+    await factory.remove_informer(widgets)
+    lister = widgets.lister
+    for read in (lister.list, lister.withheld, lambda: lister.get("shop/a", None), lambda: len(lister), index.values):
+        with pytest.raises(NotFollowedError, match="was removed"):
+            read()
+    assert (lister.synced, lister.complete, widgets.readable, widgets.health.synced) == (False,) * 4
+    for call in (widgets.wait_for_sync(), widgets.relist(), widgets.wait_until("shop/a", lambda one: one is None)):
+        with pytest.raises(InformerError):
+            await call
+    with pytest.raises(InformerError, match="has ended"):
+        widgets.add_handler(on_add=print)
+
+
+@EVERY_KIND
+async def test_pending_waits_fail(factory, options) -> None:
+    """When an informer is removed while callers wait for it, each should get an error and not a false result."""
+    widgets = factory.informer(WIDGETS, **options)
+    await widgets.wait_for_sync(timeout=5)
+    calls = [widgets.wait_until("shop/a", lambda one: one is None), widgets.wait_for_version("999", timeout=60)]
+    waits = asyncio.gather(*calls, widgets.relist(), return_exceptions=True)
+    await asyncio.sleep(0)
+    await factory.remove_informer(widgets)
+    assert [type(result) for result in await waits] == [InformerError] * 3
+
+
+@pytest.mark.parametrize("options", [{}, {"namespace": ["shop", "mall"]}])
+async def test_an_informer_that_never_syncs(factory, options) -> None:
+    """When the informer that holds up the factory's sync is removed, that wait should succeed and its own should fail."""
+    factory.informer(WIDGETS)
+    absent = factory.informer(type(WIDGETS)("example.test", "v1", "absents"), **options)
+    waits = asyncio.gather(factory.wait_for_sync(timeout=60), absent.wait_for_sync(timeout=60), return_exceptions=True)
+    await asyncio.sleep(5)
+    await factory.remove_informer(absent)
+    of_the_factory, its_own = await waits
+    assert of_the_factory is None
+    assert isinstance(its_own, InformerError)
+
+
+@EVERY_KIND
+async def test_memory_is_released(factory, options) -> None:
+    """When the caller keeps a removed informer, its cache and quarantine should be released all the same."""
+    widgets = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK], **options)
+    widgets.add_handler(on_add=lambda _: None)
+    await widgets.wait_for_sync(timeout=5)
+    kept = [weakref.ref(scope.cache.state) for scope in widgets.scopes.values()]
+    kept += map(weakref.ref, widgets.quarantines)
+    await factory.remove_informer(widgets)
+    await asyncio.sleep(1)
+    gc.collect()
+    assert [reference() for reference in kept] == [None] * len(kept)
+    assert (widgets.size, factory.quarantined()) == (0, [])
+
+
+async def test_a_replacement(factory, registry) -> None:
+    """When the selection is requested again during the removal, a new informer should get the same metric labels."""
+    old = factory.informer(WIDGETS)
+    await old.wait_for_sync(timeout=5)
+    removal = asyncio.create_task(factory.remove_informer(old))
+    await asyncio.sleep(0)
+    new = factory.informer(WIDGETS, model=Widget)
+    await asyncio.gather(removal, factory.remove_informer(old), new.wait_for_sync(timeout=5))
+    assert registry.get_sample_value("informer_objects", {"resource": str(WIDGETS), "informer": ""}) == 2
+
+
+async def test_removal_by_its_own_handler(factory, caplog: pytest.LogCaptureFixture) -> None:
+    """When a handler removes its own informer, the removal should finish without a deadlock or an error."""
+    widgets = factory.informer(WIDGETS)
+
+    async def remove(_obj: object) -> None:
+        await factory.remove_informer(widgets)
+
+    widgets.add_handler(on_add=remove)
+    assert await asyncio.wait_for(widgets.stopped(), 5) is None
+    assert (factory.informers, widgets.scopes, caplog.messages) == ([], {}, [])
+
+
+async def test_before_the_start_and_after_the_end(factory) -> None:
+    """When an informer has not begun to run, or its factory has stopped, it should be removed all the same."""
+    await factory.remove_informer(factory.informer(WIDGETS))
+    pods = factory.informer(PODS)
+    await pods.wait_for_sync(timeout=5)
+    await factory.stop()
+    await factory.remove_informer(pods)
+    assert (factory.informers, pods.scopes) == ([], {})
+
+
+async def test_wrong_arguments(factory) -> None:
+    """When the argument is a resource or another factory's informer, the error should say so."""
+    with pytest.raises(TypeError, match=r"takes what factory\.informer\(\) returned, not a Resource"):
+        await factory.remove_informer(WIDGETS)
+    with pytest.raises(ValueError, match="does not belong to this factory"):
+        await factory.remove_informer(SharedInformer(source()))
+
+
+async def test_refused_while_in_use(server: FakeApiServer) -> None:
+    """When a controller or a singleton depends on an informer, the removal should be refused and change nothing."""
+    calls = Calls()
+
+    async def report(_context: object) -> None:
+        pass
+
+    async with managing(server.api_client()) as manager:
+        widgets, pods, nodes = (manager.factory.informer(resource) for resource in (WIDGETS, PODS, NODES))
+        manager.controller(widgets, calls).owns(pods)
+        manager.singleton(report, name="report").watches(nodes)
+        for informer, user in [(widgets, "controller widgets"), (pods, "controller widgets"), (nodes, "report")]:
+            with pytest.raises(RuntimeError, match=f"cannot be removed: it is used by .*{user}"):
+                await manager.factory.remove_informer(informer)
+        server.create(WIDGETS, named("shop/b"))
+        await asyncio.sleep(5)
+    assert "shop/b" in calls
+
+
+async def test_refused_for_a_drainer(server: FakeApiServer, factory) -> None:
+    """When a Drainer has started its informers, none of them should be removable."""
+    server.create(NODES, {"metadata": {"name": "node-a"}})
+    server.create(PODS, named("shop/web") | {"spec": {"nodeName": "node-a"}})
+    await Drainer(factory, wake=lambda _: None, force=True).step("node-a")
+    assert factory.informers
+    for informer in factory.informers:
+        with pytest.raises(RuntimeError, match="it is used by drain"):
+            await factory.remove_informer(informer)
+
+
+@pytest.mark.parametrize("resource", [CLUSTERS, PODS], ids=["never synced", "synced"])
+async def test_controllers_go_on(server: FakeApiServer, resource) -> None:
+    """When an informer that no controller uses is removed from a manager, the controllers should start or go on."""
+    calls = Calls()
+    async with managing(server.api_client()) as manager:
+        other = manager.factory.informer(resource, namespace=["shop"] if resource.namespaced else None)
+        manager.controller(manager.factory.informer(WIDGETS), calls)
+        await asyncio.sleep(60)
+        await manager.factory.remove_informer(other)
+        server.create(WIDGETS, named("shop/b"))
+        await asyncio.sleep(10)
+    assert {"shop/a", "shop/b"} <= {*calls}
+
+
+@pytest.mark.long
+async def test_a_thousand_cycles(server: FakeApiServer, registry: CollectorRegistry) -> None:
+    """When informers are added and removed a thousand times, no task, watch, series or object should be left over."""
+    fake: FakeListerWatcher = source("a", "b")
+    options = InformerOptions(registry=registry, resync_period=60)
+
+    def census() -> Counter[type]:
+        fake.calls.clear()
+        gc.collect()
+        return Counter(map(type, gc.get_objects()))
+
+    async def cycle(number: int) -> None:
+        informer = factory.informer(WIDGETS, label_selector=f"cycle!={number}", model=Widget)
+        await informer.add_handler(on_add=lambda _: None).wait_for_sync(timeout=5)
+        await asyncio.sleep(1)
+        assert fake.open_watches == 1
+        await factory.remove_informer(informer)
+
+    async with server.api_client() as api, InformerFactory(api, options=options, wrap=lambda _: fake) as factory:
+        await cycle(-1)
+        tasks, series, before = asyncio.all_tasks(), generate_latest(registry), census()
+        for number in range(1000):
+            await cycle(number)
+        await asyncio.sleep(3600)  # the event loop keeps a cancelled timer until it is due
+        growth = census() - before
+        assert (asyncio.all_tasks(), generate_latest(registry), fake.open_watches) == (tasks, series, 0)
+    assert {kind: count for kind, count in growth.items() if count >= 100} == {}
