@@ -1,0 +1,56 @@
+"""The informer that docs/custom-sources.md assembles by hand, with the published NodePool CRD on a real server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import pytest
+
+from tests.docs.pages import program
+from tests.real.clusters import Cluster
+from tests.real.test_informer_real import filled_in, node_pool
+
+pytestmark = pytest.mark.usefixtures("realapi_cluster")
+
+
+async def test_both_pools_recover(
+    core: Cluster, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When one pool is invalid and one has a known-bad key, the third should be served and both recover without a restart."""
+    node_pools = program("custom-sources", "node_pools")["node_pools"]
+    set_known_bad = program("custom-sources", "set_known_bad")["set_known_bad"]
+    resource, namespace = await core.nodepools(), await core.namespace()
+    await core.discovered(resource)
+    for name, timeout in {"good": "10m", "invalid": "1", "blocked": "10m"}.items():
+        await core.create(resource, node_pool(name, namespace, nodeDrainTimeout=timeout))
+    known_bad = {f"{namespace}/blocked"}
+
+    async with node_pools(await core.api_client(), namespace, known_bad) as pools:
+        await pools.wait_for_sync(timeout=30)
+        assert [pool.name for pool in pools.lister.list()] == ["good"]
+        entries = {entry.name: entry for entry in pools.lister.withheld()}
+        assert (sorted(entries), entries["blocked"].fix_commands()) == (["blocked", "invalid"], ())
+
+        await set_known_bad(pools, known_bad, set())
+        assert pools.lister.get("blocked", namespace=namespace).resource_version == entries["blocked"].resource_version
+        assert [entry.name for entry in pools.lister.withheld()] == ["invalid"]
+
+        (command,) = entries["invalid"].fix_commands()
+        await core.shell(filled_in(command))
+        fixed = await pools.wait_until(f"{namespace}/invalid", bool, timeout=30)
+        assert fixed["spec"]["nodeDrainTimeout"] == "15m"
+        assert (pools.lister.complete, pools.health.state) == (True, "live")
+        while pools.backlog:  # noqa: ASYNC110 - the handler has no other sign of having caught up
+            await asyncio.sleep(0.01)
+
+    assert capsys.readouterr().out.splitlines() == [
+        "quarantined blocked",
+        "quarantined invalid",
+        "serving good",
+        "serving blocked",
+        "serving invalid",
+    ]
+    logged = [(one.levelno, one.object_name) for one in caplog.records if one.name == "informer.degraded"]
+    errors, recoveries = ([(level, "blocked"), (level, "invalid")] for level in (logging.ERROR, logging.WARNING))
+    assert logged == errors + recoveries
