@@ -109,19 +109,27 @@ def _for_missing_plural(resource: Resource, kinds: Sequence[Kind]) -> _Hint:
         text = f"the server has no {resource.plural!r}, but it serves {served}: check the plural"
         return _Hint(text, blames_resource=True)
     served = _join(kind.plural for kind in kinds)
-    if not resource.group:
-        return _Hint(f"check the plural and the group, because the core group has only {served}", blames_resource=True)
+    if not _may_be_custom(resource):
+        text = f"check the plural and the group, because the {resource.group or 'core'} group has only {served}"
+        return _Hint(text, blames_resource=True)
     return _Hint(f"its CRD is not installed: in the group {resource.group}, the server has only {served}")
 
 
 def _for_missing_group(resource: Resource, groups: Sequence[str]) -> _Hint | None:
     if not groups:  # Every API server has groups, so a proxy hides discovery.
         return None
-    text = f"its CRD is not installed: the server has no API group {resource.group}"
+    text = f"the server has no API group {resource.group}"
     # Unrelated groups often share a long suffix such as `.k8s.io`, so only a near match is worth mentioning.
     if similar := difflib.get_close_matches(resource.group, groups, n=1, cutoff=0.9):
-        text += f", but it has {excerpt(similar[0])}"
-    return _Hint(text)
+        return _Hint(f"{text}, but it has {excerpt(similar[0])}: check the group", blames_resource=True)
+    if not _may_be_custom(resource):
+        return _Hint(f"{text}; write the group in full, as in the objects' apiVersion", blames_resource=True)
+    return _Hint(f"its CRD is not installed: {text}")
+
+
+def _may_be_custom(resource: Resource) -> bool:
+    """Return whether a CRD could define the resource. Kubernetes requires a dot in the group of a CRD."""
+    return "." in resource.group
 
 
 def _from_built_in_kinds(resource: Resource) -> _Hint | None:
@@ -129,7 +137,7 @@ def _from_built_in_kinds(resource: Resource) -> _Hint | None:
     from informer import resources  # noqa: PLC0415 - `import informer` does not load the constants
 
     constants: dict[str, Resource] = {name: getattr(resources, name) for name in resources.__all__}
-    if resource.group not in {"core", "extensions", *(constant.group for constant in constants.values())}:
+    if _may_be_custom(resource) and all(resource.group != constant.group for constant in constants.values()):
         return None  # A CRD may reuse a built-in plural, such as `services`, in its own group.
     if resource in constants.values():
         return _Hint("this cluster may be too old for that API version, or have it disabled")

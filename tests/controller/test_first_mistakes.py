@@ -76,6 +76,8 @@ def discovery_requests(server: FakeApiServer) -> list[str]:
         ("services.v1.serving.test", "its CRD is not installed: the server has no API group serving.test"),
         ("zones.v1.example.test", "cluster-scoped: pass namespaced=False"),
         ("deployments.v1", "informer.resources.DEPLOYMENTS"),
+        ("deployments.v1.app", "informer.resources.DEPLOYMENTS"),
+        ("sites.v1.example", "write the group in full"),
         ("pods.v1.core", "informer.resources.PODS"),
         ("cronjobs.v1.batch", "may be too old"),
         ("gadgets.v1", "the core group has only"),
