@@ -217,7 +217,7 @@ class NotFoundError(InformerError, KeyError):
 class NotFollowedError(InformerError, ValueError):
     """The informer does not watch the requested namespace, so it cannot tell whether the object exists.
 
-    This is also a `ValueError`.
+    The lister of an informer that was removed from its factory raises this too. It is also a `ValueError`.
     """
 
 
@@ -226,7 +226,10 @@ class NotSyncedError(InformerError):
 
 
 class IncompleteError(InformerError):
-    """A read with `require_complete=True` would omit objects, for example because they are quarantined.
+    """A read with `require_complete=True` would omit objects.
+
+    An object is omitted if it is quarantined, if it has no usable name, or if the index function of a `by_index` read
+    raised an exception for it.
 
     Attributes:
         keys: The keys of the omitted objects. It is empty if the only omitted objects have no usable name.

@@ -1,0 +1,20 @@
+"""The program of `connecting.md` that connects from a Secret."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+
+from informer.resources import NODES, SECRETS
+from informer.testing import FakeApiServer
+from tests.docs.pages import program
+
+
+async def test_count_remote_nodes(tmp_path: Path) -> None:
+    """When a Secret holds the kubeconfig of another cluster, the program should count that cluster's nodes."""
+    async with FakeApiServer([SECRETS]) as local, FakeApiServer([NODES]) as remote, local.api_client() as api:
+        remote.tokens = {"remote-token"}
+        remote.create(NODES, {"metadata": {"name": "node-1"}})
+        value = base64.b64encode(remote.kubeconfig(tmp_path / "config", token="remote-token").read_bytes()).decode()
+        local.create(SECRETS, {"metadata": {"name": "workload", "namespace": "fleet"}, "data": {"value": value}})
+        assert await program("connecting", "count_remote_nodes")["count_remote_nodes"](api, "fleet", "workload") == 1
