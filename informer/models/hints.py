@@ -16,7 +16,7 @@ import collections.abc
 import sys
 import types
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Annotated, Any, Literal, TypeAlias, Union, get_args, get_origin
@@ -32,7 +32,7 @@ from informer.models.duration import Duration
 from informer.models.expected import LIST, OBJECT, UNSPECIFIED, any_of, of_hint
 from informer.models.keys import Field, KeyMatcher
 from informer.models.pydantic_models import PydanticShape, is_handled_by_pydantic, is_pydantic
-from informer.models.shapes import Collection, Deferred, Leaf, Nullable, Plain, Shape, without_null
+from informer.models.shapes import Collection, Deferred, Leaf, LeafKeyedMap, Nullable, Plain, Shape, without_null
 from informer.models.spelling import warn_of_timedelta
 from informer.models.type_variables import Bindings, bindings_by_class, type_arguments, unwrap
 from informer.models.unions import TaggedUnion, UntaggedUnion
@@ -98,6 +98,7 @@ class ShapeBuilder:
     _aliases_in_progress: dict[object, Deferred] = Factory(dict)
     # A class that was defined inside a function is not in its module, but the hints of nested classes may name it.
     _classes_by_name: dict[str, type] = Factory(dict)
+    _pydantic_dataclass_depth: int = 0
 
     def of_model(self, model: object) -> Shape:
         """Return the shape of a whole object.
@@ -131,10 +132,10 @@ class ShapeBuilder:
 
         if origin in {Union, types.UnionType}:
             return self._union(arguments, site, constraints)
-        if hint is timedelta and not site.in_struct:
-            hint = Duration  # attrs and dataclasses have no format of their own, so Go's applies
-        if leaf := leaves.find(hint):
-            return Leaf(of_hint(hint), leaf)
+        # attrs and dataclasses have no format of their own for a timedelta, so Go's applies.
+        is_go_duration = hint is timedelta and not site.in_struct
+        if leaf := leaves.find(Duration if is_go_duration else hint):
+            return Leaf(of_hint(leaf.cls), hint, leaf)
         if _is_model_class(origin):
             return self._class(origin, type_arguments(hint, site.bindings))
         if origin in _MAPS:
@@ -204,6 +205,12 @@ class ShapeBuilder:
     def _map(self, container: type, arguments: Sequence[Any], site: _Site, constraints: _Constraints) -> Shape:
         key_hint, value_hint = arguments or (str, Any)
         key = without_null(self._of(key_hint, site))
+        # As a key, a plain timedelta is in msgspec's format and not in Go's.
+        if isinstance(key, Leaf) and key.hint is not timedelta:
+            self._defer_to_pydantic_if_possible()
+            with_string_keys = self._map(container, (str, value_hint), site, constraints)
+            assert isinstance(with_string_keys, Collection)
+            return LeafKeyedMap(OBJECT, with_string_keys, key.leaf)
         if not isinstance(key, Plain):
             # Keys are decoded by msgspec, so it must be able to read the hint as a whole, such as `int | str`.
             key = self._plain(unwrap(key_hint, site.bindings), site, ())
@@ -226,12 +233,30 @@ class ShapeBuilder:
 
         constrained: Any = Annotated[(hint, *constraints)] if constraints else hint
         try:
-            decode = msgspec.json.Decoder(constrained).decode
+            decode = msgspec.json.Decoder(constrained, dec_hook=leaves.decode_hook).decode
             if hint not in {str, int, bool, Any}:  # inspecting a type is slow, and most attributes have one of these
-                _require_plain(msgspec.inspect.type_info(hint), set())
+                self._require_plain(hint)
         except (TypeError, NameError) as error:
             raise site.error(str(error)) from None
         return Plain(of_hint(hint), constrained, decode)
+
+    def _require_plain(self, hint: Any) -> None:
+        """Raise TypeError if a hint contains a class that msgspec cannot read, or would read by other rules than ours."""
+        for info in _nested_types(msgspec.inspect.type_info(hint), set()):
+            if isinstance(info, msgspec.inspect.DataclassType):
+                raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")
+            if isinstance(info, msgspec.inspect.CustomType):
+                if not leaves.find(info.cls):
+                    raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
+                self._defer_to_pydantic_if_possible()
+
+    def _defer_to_pydantic_if_possible(self) -> None:
+        """Hand a pydantic dataclass to pydantic if it has a leaf type in a map key or a fixed tuple.
+
+        We could read it, but existing programs rely on pydantic's rules for the other attributes of such a class.
+        """
+        if self._pydantic_dataclass_depth:
+            raise TypeError("pydantic reads this class")  # caught by `_class`
 
     # ------------------------------------------------------------------ unions
 
@@ -284,7 +309,9 @@ class ShapeBuilder:
             return self.pydantic_classes[hint]
         if not is_handled_by_pydantic(cls):
             # A simple pydantic dataclass is read like any dataclass, unless it has a type that only pydantic knows.
+            self._pydantic_dataclass_depth += 1
             shape = self._if_readable(partial(self._class_shape, cls, arguments))
+            self._pydantic_dataclass_depth -= 1
             if shape is not None:
                 return shape
         self.pydantic_classes[hint] = PydanticShape.of(hint)
@@ -377,25 +404,12 @@ def _literal_fields(shape: Shape) -> dict[str, tuple[object, ...]]:
     }
 
 
-def _require_plain(info: object, seen: set[int]) -> None:
-    """Raise TypeError if a type contains a class that msgspec does not know, or would read by other rules than ours.
-
-    Args:
-        info: A node of the tree that `msgspec.inspect.type_info` returns.
-        seen: The ids of the nodes already visited, because the tree of a recursive type has cycles.
-    """
-    if isinstance(info, msgspec.inspect.CustomType):
-        raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
-    if isinstance(info, msgspec.inspect.DataclassType):
-        raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")
-    if id(info) in seen:
-        return
-    if isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field):
-        children = msgspec.structs.astuple(info)
-    elif isinstance(info, tuple):
-        children = info
-    else:
-        return
-    seen.add(id(info))
-    for child in children:
-        _require_plain(child, seen)
+def _nested_types(info: object, seen: set[int]) -> Iterator[object]:
+    """Yield a node from `msgspec.inspect.type_info` and all nodes in it. `seen` ends the cycles of a recursive type."""
+    if isinstance(info, tuple):
+        for item in info:
+            yield from _nested_types(item, seen)
+    elif isinstance(info, msgspec.inspect.Type | msgspec.inspect.Field) and id(info) not in seen:
+        seen.add(id(info))
+        yield info
+        yield from _nested_types(msgspec.structs.astuple(info), seen)

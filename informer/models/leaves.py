@@ -2,16 +2,21 @@
 
 A leaf type is declared once, with the `leaf_type` decorator. Every path that reads or writes values looks it up here:
 
-- An attribute, a list item or a map value is read by `LeafType.read`, through `shapes.Leaf`.
+- An attribute, a list item or a map value is read by `shapes.Leaf`.
+- A map key is read by `shapes.LeafKeyedMap`, and `canonical_forms` finds its stored form again for a write.
+- An item of a fixed tuple is decoded by msgspec, which calls `decode_hook`.
 - A pydantic class reads and writes the value with the core schema that the decorator adds to the class.
 - The encoder of writes asks `is_leaf`, and sends `str(value)`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Protocol, Self, TypeVar
+
+import msgspec
 
 from informer.checks.field_checks import FieldCheck
 from informer.codec.raw_json import decode_json
@@ -53,6 +58,13 @@ class LeafType:
         """Return `(value, None)` for valid JSON, and otherwise `(None, reason)`."""
         return self._read_cached(raw) if len(raw) < _MAX_CACHED_BYTES else self._read(raw)
 
+    def from_json_value(self, decoded: object) -> object:
+        """Return the value for an already decoded JSON string or number, or raise ValueError with the reason."""
+        value, reason = self.read(msgspec.json.encode(decoded))
+        if reason:
+            raise ValueError(reason)
+        return value
+
     def _read(self, raw: bytes) -> tuple[object, str | None]:
         reason = self.check.rule(raw)
         if reason:
@@ -91,3 +103,15 @@ def find(hint: object) -> LeafType | None:
 def is_leaf(value: object) -> bool:
     """Return whether a value is an instance of a leaf class, or of a subclass of one."""
     return any(base in _declared for base in type(value).__mro__)
+
+
+def decode_hook(cls: type, decoded: object) -> object:
+    """Convert a JSON value to a leaf class on behalf of msgspec. This is the `dec_hook` of our decoders."""
+    return _declared[cls].from_json_value(decoded)
+
+
+def canonical_forms(text: str) -> Iterator[str]:
+    """Yield how each leaf type that can parse a string would write it back. For `10m`, one form is `10m0s`."""
+    for leaf in _declared.values():
+        with suppress(ValueError):
+            yield str(leaf.from_json_value(text))

@@ -16,6 +16,7 @@ import msgspec
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem
 from informer.core.resource import Resource, built_in_kind
+from informer.models import leaves
 from informer.models.class_shape import ClassShape
 from informer.models.classes import is_generated
 from informer.models.hints import ShapeBuilder
@@ -146,7 +147,7 @@ class Reader(Generic[T]):
     def _generate_fast_path(self) -> Callable[[bytes], T]:
         decoded_as, convert = self._shape.fast_path({})
         assert convert is not None
-        decode = msgspec.json.Decoder(decoded_as).decode
+        decode = msgspec.json.Decoder(decoded_as, dec_hook=leaves.decode_hook).decode
         self._fast_path = lambda raw: convert(decode(raw))
         return self._fast_path
 

@@ -101,8 +101,9 @@ class Plain(Shape):
 
 @define(eq=False)
 class Leaf(Shape):
-    """A value of a declared leaf type, such as `Duration`."""
+    """A value of a declared leaf type, such as `Duration`. `hint` is that class, or `timedelta` if it stands for it."""
 
+    hint: Any
     leaf: LeafType
 
     def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
@@ -213,6 +214,34 @@ class Collection(Shape):
             return container(zip(items, map(convert_item, items.values()), strict=True))
 
         return FastPath(decoded_as, convert_map if self._is_map else convert_array)
+
+
+@define(eq=False)
+class LeafKeyedMap(Shape):
+    """A map whose keys are of a leaf type, such as `dict[Duration, int]`.
+
+    It is read with string keys first, so that the path of an invalid value has the key exactly as the object has it.
+    """
+
+    with_string_keys: Collection
+    leaf: LeafType
+
+    @property
+    def empty(self) -> bytes:  # noqa: D102
+        return b"{}"
+
+    def read(self, raw: bytes, path: Path, problems: list[Problem]) -> Any:  # noqa: D102
+        entries = self.with_string_keys.read(raw, path, problems)
+        if entries is None:
+            return None
+        parsed = self.with_string_keys.container(())
+        for key, value in entries.items():
+            try:
+                parsed[self.leaf.from_json_value(key)] = value
+            except ValueError as error:
+                problems.append(self.expected.problem(raw, path, f"the key {key!r} is invalid: {error}"))
+                return None
+        return parsed
 
 
 @define(eq=False)

@@ -28,6 +28,7 @@ from typing import Any, NamedTuple
 from attrs import frozen
 
 from informer.core.problems import Path
+from informer.models import leaves
 from informer.models.encoded import EncodedInstance
 from informer.models.list_items import json_equal, pair_items, pair_with_stored
 
@@ -89,7 +90,7 @@ class WriteBack:
         if isinstance(at.written, dict):
             if mode is WriteMode.CHANGES and at.path == ("status",):
                 mode = WriteMode.MERGE  # a controller owns its status, so the defaults in it are written too
-            return self._object(at, mode, compare=compare)
+            return self._object(_with_stored_map_keys(at), mode, compare=compare)
         if compare and _can_send_stored(at):
             return at.stored  # keeps the server's format, such as `60s`
         if isinstance(at.written, list):
@@ -195,6 +196,30 @@ class WriteBack:
         lost = sorted({name for declared, stored in replaced for name in _undeclared_paths(declared, stored)})
         if lost:
             self.warn_of_lost(path, ", ".join(lost[:_MAX_LOST_FIELDS_NAMED]))
+
+
+def _with_stored_map_keys(at: _Position) -> _Position:
+    """Restore the stored form of a map's keys where a leaf type has reformatted them, such as `10m` to `10m0s`.
+
+    Otherwise a changed entry would be added beside the old one.
+    """
+    if isinstance(at.read, EncodedInstance) or not _is_comparable(at):
+        return at  # only a map has such keys
+    reformatted = at.read.keys() - at.stored.keys()
+    if not reformatted:
+        return at
+    stored_keys = {
+        form: key
+        for key in at.stored
+        if key not in at.read
+        for form in leaves.canonical_forms(key)
+        if form in reformatted
+    }
+
+    def restored(entries: Mapping[str, Any]) -> dict[str, Any]:
+        return {stored_keys.get(key, key): value for key, value in entries.items()}
+
+    return at._replace(written=restored(at.written), read=restored(at.read))
 
 
 def _can_send_stored(at: _Position) -> bool:

@@ -1,0 +1,151 @@
+"""A leaf type is declared in one place, and then works at every position and in every library."""
+
+from __future__ import annotations
+
+import json
+import re
+from datetime import timedelta
+from typing import NamedTuple, Self
+
+import pytest
+
+from informer import Duration, Quantity
+from informer.checks import FieldCheck
+from informer.models.leaves import leaf_type
+from tests.models.reading import REQUIRED, each_library, make, named, problems, read
+from tests.models.writing import written_back
+
+
+def percent_rule(raw: bytes) -> str | None:
+    return None if re.fullmatch(rb'"\d+%"', raw) else "not a percentage"
+
+
+@leaf_type(FieldCheck("value", percent_rule, "a percentage such as 25%", expected_types=("string",)))
+class Percent:
+    """A new leaf type. Nothing in the library knows it, except through the decorator."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Percent) and self.number == other.number
+
+    def __hash__(self) -> int:
+        return self.number
+
+    def __str__(self) -> str:
+        return f"{self.number}%"
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        if reason := percent_rule(json.dumps(text).encode()):
+            raise ValueError(reason)
+        return cls(int(text[:-1]))
+
+    @classmethod
+    def _from_python(cls, value: object) -> Self:
+        return value if isinstance(value, cls) else cls.parse(value)
+
+
+# For each class: a string that is not in its canonical form, and another valid string.
+each_leaf = pytest.mark.parametrize(
+    ("cls", "text", "other"), [(Percent, "05%", "7%"), (Duration, "10m", "1h0m0s"), (Quantity, "1024Mi", "500m")]
+)
+
+
+def everywhere(library: str, cls: type) -> type:
+    hints = {"plain": cls, "items": list[cls], "keys": dict[cls, int], "pair": tuple[int, cls], "either": cls | int}
+    return make(library, "Spec", **{name: (hint, REQUIRED) for name, hint in hints.items()})
+
+
+def object_with(text: str) -> dict[str, object]:
+    return {"plain": text, "items": [text], "keys": {text: 1}, "pair": [1, text], "either": text}
+
+
+@each_library
+@each_leaf
+def test_read_at_every_position(library, cls, text, other):
+    """When a leaf type is a field, a list item, a map key, a tuple item or a union branch, it should be parsed there."""
+    spec = read(everywhere(library, cls), object_with(text))
+    values = [spec.plain, spec.items[0], *spec.keys, spec.pair[1], spec.either]
+    assert [(type(value), value) for value in values] == [(cls, cls.parse(text))] * 5
+
+
+@each_library
+@pytest.mark.parametrize("field", ["plain", "items", "keys", "pair", "either"])
+def test_invalid_at_every_position(library, field):
+    """When a string is invalid for its leaf type, the problem should name that field and give the type's reason."""
+    value = object_with("5%") | {field: object_with("five")[field]}
+    (problem,) = problems(everywhere(library, Percent), value)
+    assert problem.path[0] == field
+    assert "not a percentage" in problem.reason
+
+
+@each_library
+def test_expected_words(library):
+    """When a field of a leaf type is missing, the problem should describe the type in the words of its declaration."""
+    (problem,) = problems(make(library, surge=(Percent, REQUIRED)), {})
+    assert (problem.expected, problem.expected_types) == ("a percentage such as 25%", ("string",))
+
+
+@each_library
+def test_map_with_leaf_keys(library):
+    """When a map has leaf keys, null should be an empty map, and an invalid value's path should have the stored key."""
+    model = make(library, keys=(dict[Duration, int], REQUIRED))
+    assert read(model, {"keys": None}).keys == {}
+    assert named(model, {"keys": {"10m": "1"}}) == [('keys["10m"]', '"1"')]
+
+
+@each_library
+@each_leaf
+@pytest.mark.parametrize("call", ["patch", "apply"])
+async def test_written_at_every_position(server, library, cls, text, other, call):
+    """When values of a leaf type are changed, they should be written as strings, and a map entry should keep its key."""
+    new = cls.parse(other)
+
+    def change(spec):
+        spec.plain = new
+        spec.items.append(new)
+        spec.keys |= {cls.parse(text): 2, new: 3}
+        spec.pair = (1, new)
+
+    stored = await written_back(server, everywhere(library, cls), object_with(text), change, call)
+    assert (stored["plain"], stored["items"][1], stored["pair"], stored["either"]) == (other, other, [1, other], text)
+    assert stored["keys"] == {text: 2, other: 3}
+
+
+async def test_string_keys_that_look_like_leaves(server):
+    """When a map has plain string keys, two strings that denote the same duration should remain two keys."""
+    spec = make("attrs", keys=(dict[str, int], REQUIRED))
+    stored = await written_back(server, spec, {"keys": {"10m": 1}}, lambda spec: spec.keys.update({"10m0s": 2}))
+    assert stored == {"keys": {"10m": 1, "10m0s": 2}}
+
+
+class Window(NamedTuple):
+    length: Duration | None
+    limits: dict[Quantity, int]
+
+
+def test_inside_a_named_tuple():
+    """When leaf types are nested in a NamedTuple, they should be parsed too."""
+    model = make("attrs", window=(Window, REQUIRED))
+    assert read(model, {"window": ["1m", {"1k": 1}]}).window == (timedelta(minutes=1), {1000: 1})
+    assert read(model, {"window": [None, {}]}).window == (None, {})
+
+
+def test_timedelta_keys_keep_their_format(caplog):
+    """When a map key is a plain timedelta, it should be read as ISO 8601, with the warning that names Duration."""
+    assert read(make("attrs", keys=(dict[timedelta, int], REQUIRED)), {"keys": {"PT60S": 1}}).keys == {
+        timedelta(minutes=1): 1
+    }
+    assert "declare it as informer.Duration" in caplog.text
+
+
+@pytest.mark.parametrize(("hint", "value"), [(tuple[Duration, int], ["1m", 1]), (dict[Duration, int], {"1m": 1})])
+def test_pydantic_dataclass_stays_with_pydantic(hint, value):
+    """When a pydantic dataclass has a leaf type in a tuple or a key, pydantic should read it, but not its siblings."""
+    pydantic = pytest.importorskip("pydantic")
+    inner = pydantic.dataclasses.dataclass(type("Inner", (), {"__annotations__": {"it": hint, "wait": timedelta}}))
+    model = make("attrs", inner=(inner, REQUIRED), it=(hint, REQUIRED))
+    found = read(model, {"inner": {"it": value, "wait": "PT60S"}, "it": value})
+    assert (found.inner.wait, found.inner.it) == (timedelta(minutes=1), found.it)

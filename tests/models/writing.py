@@ -1,0 +1,56 @@
+"""Runs one reconcile with a model against the fake server, and returns what the server has afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from prometheus_client import CollectorRegistry
+
+from informer import InformerOptions
+from informer.controller import Manager
+from tests.controller.operating import WEBSITES
+from tests.models.reading import REQUIRED, make
+
+
+async def reconciled(server, model: type, spec: Any, act) -> dict[str, Any]:
+    """Create a Website with this spec, await `act(instance, context)` once, and return the stored object."""
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
+    done = asyncio.get_running_loop().create_future()
+
+    async def reconcile(site, context):
+        if not done.done():
+            try:
+                done.set_result(await act(site, context))
+            except Exception as error:
+                done.set_exception(error)
+
+    options = InformerOptions(registry=CollectorRegistry())
+    settings = {"leader_election": False, "port": None, "handle_signals": False, "options": options}
+    async with server.api_client() as api, Manager("websites", api=api, **settings) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, model=model), reconcile)
+        running = asyncio.create_task(manager.run())
+        try:
+            await asyncio.wait_for(done, 60)
+        finally:
+            await manager.stop()
+            await running
+    return server.get(WEBSITES, "a", namespace="shop")
+
+
+async def written_back(server, spec_class: type, spec: Any, change, call: str = "patch") -> Any:
+    """Let `change` modify the instance of a spec in place, write it with `patch` or `apply`, and return the stored spec."""
+
+    async def act(site, context):
+        change(site.spec)
+        if call == "apply":
+            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": site.spec})
+        else:
+            await context.patch({"spec": site.spec})
+
+    return (await reconciled(server, make("attrs", spec=(spec_class, REQUIRED)), spec, act))["spec"]
+
+
+def written_spec(spec: Any):
+    """Return an `act` that patches the spec with this value."""
+    return lambda _, context: context.patch({"spec": spec})
