@@ -267,7 +267,10 @@ def _from_pydantic(error: Exception, raw: bytes) -> list[Problem]:
     # Each branch of a union reports its own error, and a value of any branch's type would fix the field.
     types: dict[Path, list[JsonType]] = {}
     for problem in problems:
-        types.setdefault(problem.path, []).extend(problem.expected_types or ("string", "number"))
+        types.setdefault(problem.path, []).extend(problem.expected_types)
+    for problem in problems:
+        if not problem.expected_types:
+            types[problem.path] = []  # one branch has an unknown type, so the fix command must accept any JSON
     return [evolve(problem, expected_types=tuple(types[problem.path])) for problem in problems]
 
 

@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple, get_args, get_origin
 
 from msgspec import Struct
 
-from informer.core.problems import A_TIME, JsonType, Path, Problem
+from informer.core.problems import A_TIME, JsonType, Path, Problem, are_plain
 from informer.models import leaves
 
 
@@ -20,15 +20,25 @@ class Expected(NamedTuple):
     Attributes:
         types: Their JSON types. Empty if the types are not known.
         words: A phrase such as "an integer". Empty if nothing is known.
+        is_plain: They are strings that need no escaping, so a fix command can be short.
     """
 
     types: tuple[JsonType, ...]
     words: str
+    is_plain: bool = False
 
     def problem(self, raw: bytes, path: Path, reason: str) -> Problem:
         """Return the problem for the invalid JSON value `raw`, which is empty if the field is missing."""
         value = raw.decode("utf-8", "backslashreplace")
-        return Problem(path, value, reason, self.words, expected_is_constant=True, expected_types=self.types)
+        return Problem(
+            path,
+            value,
+            reason,
+            self.words,
+            expected_is_constant=True,
+            expected_types=self.types,
+            expected_is_plain=self.is_plain,
+        )
 
 
 UNSPECIFIED = Expected((), "")
@@ -41,7 +51,7 @@ _SCALARS: Mapping[object, Expected] = {
     int: Expected(("integer",), "an integer"),
     float: Expected(("number",), "a number"),
     bool: Expected(("boolean",), "true or false"),
-    datetime: Expected(("string",), A_TIME),
+    datetime: Expected(("string",), A_TIME, is_plain=True),
 }
 
 
@@ -58,7 +68,7 @@ def of_hint(hint: Any) -> Expected:
     if not isinstance(origin, type) or origin in {Any, object}:
         return UNSPECIFIED
     if leaf := leaves.find(origin):
-        return Expected(leaf.check.expected_types, leaf.check.expected)
+        return Expected(leaf.check.expected_types, leaf.check.expected, leaf.check.expected_is_plain)
     if issubclass(origin, enum.Enum):
         return _one_of([member.value for member in origin])
     if origin in _SCALARS:
@@ -79,11 +89,12 @@ def any_of(branches: Iterable[Expected]) -> Expected:
     if not all(branch.types for branch in distinct):
         return Expected((), words)
     types = dict.fromkeys(json_type for branch in distinct for json_type in branch.types)
-    return Expected((*types,), words)
+    return Expected((*types,), words, is_plain=all(branch.is_plain for branch in distinct))
 
 
 def _one_of(values: Collection[object]) -> Expected:
     """Describe the values of a `Literal` or an enum."""
-    types = any_of(of_hint(type(value)) for value in values if value is not None).types
+    not_null = [value for value in values if value is not None]
+    types = any_of(of_hint(type(value)) for value in not_null).types
     listed = ", ".join(value if isinstance(value, str) else json.dumps(value, default=str) for value in values)
-    return Expected(types, f"one of {listed}" if len(values) > 1 else listed)
+    return Expected(types, f"one of {listed}" if len(values) > 1 else listed, is_plain=are_plain(not_null))
