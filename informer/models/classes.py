@@ -21,6 +21,8 @@ from typing import Any, Literal, Optional, TypeGuard
 import attrs
 import msgspec
 
+from informer.models.type_variables import is_qualifier
+
 # The type names that occur in the `openapi_types` of a client's class, apart from the names of other classes.
 _GENERATED_TYPES = {
     **{scalar.__name__: scalar for scalar in (str, int, float, bool, date, datetime)},
@@ -303,6 +305,8 @@ def _is_required_in_typed_dict(hint: Any, *, by_default: bool) -> bool:
         return True
     if origin is typing.NotRequired:
         return False
+    if origin is typing.Annotated or is_qualifier(hint):  # `Annotated` and `ReadOnly` may be outside or inside
+        return _is_required_in_typed_dict(typing.get_args(hint)[0], by_default=by_default)
     return by_default
 
 

@@ -1,0 +1,42 @@
+"""Which keys of a TypedDict are required. The hints here are strings, so `__required_keys__` is wrong about them."""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, Required
+
+import pytest
+
+from tests.models.reading import REQUIRED, each_library, make, named, read
+
+extensions = pytest.importorskip("typing_extensions")  # it has ReadOnly, and pydantic needs its TypedDict before 3.12
+ReadOnly = extensions.ReadOnly
+
+
+class Total(extensions.TypedDict):
+    plain: Annotated[str, "doc"]
+    outside: Annotated[NotRequired[str], "doc"]
+    inside: NotRequired[Annotated[str, "doc"]]
+    frozen: ReadOnly[Annotated[NotRequired[str], "doc"]]
+
+
+class Partial(extensions.TypedDict, total=False):
+    plain: Annotated[str, "doc"]
+    direct: Required[str]
+    annotated: Annotated[Required[str], "doc"]
+
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*ReadOnly")  # pydantic says that it does not enforce it
+
+
+@each_library
+def test_not_required_inside_other_wrappers(library):
+    """When NotRequired is wrapped in Annotated or ReadOnly, the key should be optional, and its value still checked."""
+    model = make(library, spec=(Total, REQUIRED))
+    assert read(model, {"spec": {"plain": "a"}}).spec == {"plain": "a"}
+    assert named(model, {"spec": {"outside": 5}}) == [("spec.plain", ""), ("spec.outside", "5")]
+
+
+@each_library
+def test_required_inside_other_wrappers(library):
+    """When Required is wrapped in Annotated, the key should be required although the class has total=False."""
+    assert named(make(library, spec=(Partial, REQUIRED)), {"spec": {}}) == [("spec.direct", ""), ("spec.annotated", "")]
