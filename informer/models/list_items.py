@@ -13,9 +13,11 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
+
+from informer.core.problems import Path
 
 _Objects: TypeAlias = Mapping[int, Mapping[str, Any]]
 """List items that are JSON objects, by index."""
@@ -23,7 +25,9 @@ _Objects: TypeAlias = Mapping[int, Mapping[str, Any]]
 _IDENTIFYING_KEYS = ("uid", "name", "type", "key")
 """The fields by which Kubernetes usually identifies list items, most reliable first."""
 _MAX_COMPARISONS = 10_000
-"""Comparing every changed item with every old one is quadratic, and must not block the event loop."""
+"""Comparing every changed item with every old one is quadratic. Beyond this many pairs, only likely ones are compared."""
+_MIN_CANDIDATES = 8
+"""A value that at most this many old items have is always rare enough to be looked up, however long the list is."""
 
 
 def json_equal(one: Any, other: Any) -> bool:
@@ -104,17 +108,83 @@ def _is_unique_name(key: str, items: Sequence[Any]) -> bool:
 
 def _pair_similar(new: _Objects, old: _Objects, *, same_length: bool) -> dict[int, int]:
     """Pair by the number of equal values, and then by index. An item that resembles two old ones equally stays alone."""
-    if len(new) * len(old) > _MAX_COMPARISONS:
-        return {n: n for n in new if same_length and n in old}
-    scores = {(n, m): (sum(_compare(new[n], old[m])), same_length and n == m) for n in new for m in old}
-    pairs, free_new, free_old = {}, {*new}, {*old}
-    for (n, m), score in sorted(scores.items(), key=lambda entry: entry[1], reverse=True):
-        if any(score) and n in free_new and m in free_old:
-            free_new.remove(n)
-            if all(scores[n, other] != score for other in free_old - {m}):
-                pairs[n] = m
-                free_old.remove(m)
+    if not new:
+        return {}
+    index = _ValueIndex(old, max_holders=max(_MIN_CANDIDATES, _MAX_COMPARISONS // len(new)))
+    scores = {n: index.candidates(item, same_index=n if same_length else None) for n, item in new.items()}
+    best_first = sorted(
+        ((n, m) for n in new for m in scores[n]), key=lambda pair: scores[pair[0]][pair[1]], reverse=True
+    )
+
+    pairs: dict[int, int] = {}
+    decided: set[int] = set()
+    taken: set[int] = set()
+    for n, m in best_first:
+        if n in decided or m in taken:
+            continue
+        decided.add(n)
+        equally_good = [other for other, score in scores[n].items() if score == scores[n][m] and other not in taken]
+        if len(equally_good) == 1:
+            pairs[n] = m
+            taken.add(m)
     return pairs
+
+
+class _Score(NamedTuple):
+    """How much an old item resembles a new one. A greater score is better."""
+
+    equal_values: int
+    has_same_index: bool
+
+
+class _ValueIndex:
+    """Finds the old items that resemble a new item, without comparing it with all of them.
+
+    A value is *rare* if at most `max_holders` old items have it at the same path. In a short list every value is rare.
+    """
+
+    def __init__(self, old: _Objects, max_holders: int) -> None:
+        self._max_holders = max_holders
+        self._values = {m: {*_scalars(item, ())} for m, item in old.items()}
+        self._holders: dict[object, list[int]] = defaultdict(list)
+        for m, values in self._values.items():
+            for value in values:
+                self._holders[value].append(m)
+
+    def candidates(self, item: Mapping[str, Any], same_index: int | None) -> dict[int, _Score]:
+        """Return the scores of the old items that `item` may safely be paired with."""
+        values = {*_scalars(item, ())}
+        share_rare_value: set[int] = set()
+        common_values = 0
+        for value in values:
+            holders = self._holders.get(value, ())
+            if len(holders) <= self._max_holders:
+                share_rare_value.update(holders)
+            else:
+                common_values += 1
+
+        # An old item that is not compared may share all the common values, so a candidate has to do better than that.
+        # Otherwise it could take the place of the true partner, and pass its undeclared fields to the wrong item.
+        best_uncompared = _Score(common_values, has_same_index=False)
+        scores = {}
+        for m in share_rare_value | (self._values.keys() & {same_index}):
+            score = _Score(len(values & self._values[m]), m == same_index)
+            stayed_in_place = m == same_index and m in share_rare_value  # that is enough, however much else changed
+            if score > best_uncompared or stayed_in_place:
+                scores[m] = score
+        return scores
+
+
+def _scalars(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
+    """Yield each scalar in a JSON value together with its path. Null counts as absent."""
+    if isinstance(value, dict):
+        for key, inner in value.items():
+            yield from _scalars(inner, (*path, key))
+    elif isinstance(value, list):
+        for n, inner in enumerate(value):
+            yield from _scalars(inner, (*path, n))
+    elif value is not None:
+        yield path, value
 
 
 def _count_conflicts(one: Sequence[Any], other: Sequence[Any]) -> int:

@@ -1,0 +1,3 @@
+"""Tests of writes use the controller tests' fake server."""
+
+from tests.controller.conftest import server  # noqa: F401

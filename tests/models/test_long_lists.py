@@ -1,0 +1,86 @@
+"""In a long list without identifying keys, undeclared fields stay with their item or are reported as lost."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from informer.models import list_items
+from tests.models.reading import REQUIRED, each_library, make
+from tests.models.writing import written_back
+
+
+def rules(library: str, **hints: type) -> type:
+    rule = make(library, "Rule", **{name: (hint, REQUIRED) for name, hint in hints.items()})
+    return make(library, rules=(list[rule], REQUIRED))
+
+
+@each_library
+@pytest.mark.parametrize("count", [100, 101])
+@pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])
+async def test_every_item_is_changed(server, library, count, step):
+    """When all items are changed, in place or reversed, each should keep its own undeclared field."""
+    stored = [{"host": f"h{n}", "port": 80, "weight": 1, "note": n} for n in range(count)]
+
+    def change(spec):
+        spec.rules = spec.rules[::step]
+        for rule in spec.rules:
+            rule.weight = 2
+
+    found = await written_back(server, rules(library, host=str, port=int, weight=int), {"rules": stored}, change)
+    assert found["rules"] == [rule | {"weight": 2} for rule in stored[::step]]
+
+
+def grid(**more: object) -> list[dict[str, object]]:
+    """Return 343 items that only a combination of common values identifies."""
+    return [{"x": x, "y": y, "z": z, **more} for x, y, z in itertools.product(range(7), repeat=3)]
+
+
+def test_only_common_values_in_place():
+    """When no value is rare and the items stay in place, the index should still identify them."""
+    assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
+
+
+async def test_only_common_values_reversed(server, caplog):
+    """When no value is rare and the items move, no item should get another's field, and a warning should name the loss."""
+    stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
+
+    def change(spec):
+        spec.rules.reverse()
+        for rule in spec.rules:
+            rule.weight = 2
+
+    found = await written_back(server, rules("attrs", x=int, y=int, z=int, weight=int), {"rules": stored}, change)
+    notes = [
+        (rule["note"], original["note"])
+        for rule, original in zip(found["rules"], stored[::-1], strict=True)
+        if "note" in rule
+    ]
+    assert notes == [(171, 171)]  # the item in the middle has not moved
+    assert "spec.rules replaces an item that has note" in caplog.text
+
+
+def test_rare_value_that_misleads():
+    """When a changed value equals that of an unrelated item, the moved item should not be paired with that item."""
+    old = [rule | {"order": n} for n, rule in enumerate(grid())]
+    new = [rule | {"order": (n + 100) % 343} for n, rule in enumerate(grid()[::-1])]
+    assert all(m == 342 - n for n, m in list_items.pair_items(new, old).items())
+
+
+def test_common_values_all_flipped():
+    """When items stay in place and keep only one rare value, that value and the index should identify them."""
+    old = [{"host": f"h{n}", "a": n % 2, "b": n % 2} for n in range(400)]
+    new = [{"host": f"h{n}", "a": 1 - n % 2, "b": 1 - n % 2} for n in range(400)]
+    assert list_items.pair_items(new, old) == {n: n for n in range(400)}
+
+
+def test_work_is_linear(monkeypatch):
+    """When 3,000 changed items are reversed, each should be found with a constant number of comparisons."""
+    scores = []
+    score = list_items._Score
+    monkeypatch.setattr(list_items, "_Score", lambda *a, **k: scores.append(None) or score(*a, **k))
+    old = [{"host": f"h{n}", "port": 80, "weight": 1} for n in range(3000)]
+    new = [rule | {"weight": 2} for rule in old[::-1]]
+    assert list_items.pair_items(new, old) == {n: 2999 - n for n in range(3000)}
+    assert len(scores) <= 3 * 3000
