@@ -21,6 +21,7 @@ from informer.models.expected import MISSING, object_problem
 from informer.models.fast_path import FastField, FastPath, can_be_struct_key, generate_builder, struct_type
 from informer.models.keys import Field, KeyMatcher
 from informer.models.shapes import NULL, FastPaths, Shape, split_object, without_null
+from informer.models.spelling import missing_field
 
 
 @define(eq=False)
@@ -73,8 +74,12 @@ class ClassShape(Shape):
                 raw = field.shape.empty or NULL  # Go writes an empty list or map as null
             if raw not in {b"", NULL}:
                 arguments[field.argument] = field.shape.read(raw, (*path, key), problems)
-            elif field.must_be_present:
+            elif field.must_be_present and raw == NULL:
                 problems.append(field.shape.expected.problem(raw, (*path, key), MISSING))
+            elif field.must_be_present:
+                undeclared = found.keys() - keys.values()
+                was_seen = bool(field.seen_keys)
+                problems.append(missing_field(field.shape.expected, (*path, key), undeclared, was_seen=was_seen))
         return arguments
 
     def _none_by_default(self) -> list[str]:
@@ -107,7 +112,7 @@ class ClassShape(Shape):
         if not all(can_be_struct_key(field.fast_key) for field in self.fields):
             return visited[self]
 
-        fields = [_fast_field(field, visited) for field in self.fields]
+        fields = [_fast_field(field, visited, tracks_keys=self.matcher is not None) for field in self.fields]
         if self.matcher:
             struct = struct_type(fields, [*self.matcher.ignored_keys], forbid_unknown=True)
         else:
@@ -127,9 +132,9 @@ def _own_validator_raises(field: Field, arguments: Mapping[str, Any], error: Exc
     return False
 
 
-def _fast_field(field: Field, visited: FastPaths) -> FastField:
+def _fast_field(field: Field, visited: FastPaths, *, tracks_keys: bool) -> FastField:
     on_present = None
-    if field.attribute.key_is_derived and field.fast_key not in field.seen_keys:
+    if tracks_keys and field.fast_key not in field.seen_keys:
         # An object with the expected key never reaches the matcher, so the fast path has to record that key.
         on_present = partial(field.seen_keys.add, field.fast_key)
     value = without_null(field.shape).fast_path(visited)  # the generated code handles null itself

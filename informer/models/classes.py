@@ -171,6 +171,12 @@ def _named_key(name: str, metadata: Mapping[Any, Any]) -> str | None:
     return key
 
 
+def named_keys(cls: Any) -> set[str]:
+    """Return the keys that an attrs class or a dataclass names explicitly."""
+    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
+    return {field.metadata["json"] for field in fields if "json" in field.metadata}
+
+
 def _dataclass_attributes(cls: Any, local_classes: Mapping[str, type]) -> list[Attribute]:
     attributes = []
     for field in dataclasses.fields(cls):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from informer.models.classes import named_keys
 from informer.models.spelling import fold, nearest_first
 
 
@@ -44,5 +45,8 @@ class EncodedInstance(dict[str, Any]):
     def _other_spellings(self, stored: Mapping[str, Any], key: str) -> Sequence[str]:
         if key not in self.guessed:
             return self.aliases.get(key, ())
-        unclaimed = (other for other in stored if other not in self)  # the rest belong to other attributes
-        return nearest_first(key, (other for other in unclaimed if fold(other) == fold(key)))
+        spellings = {other for other in stored if other not in self and fold(other) == fold(key)}
+        if spellings:
+            # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
+            spellings -= named_keys(type(self.instance))
+        return nearest_first(key, spellings)

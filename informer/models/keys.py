@@ -7,8 +7,11 @@ told about, and such an object arrives at `KeyMatcher.match`, which does this:
 1. Sort the undeclared keys into other spellings of an attribute, and keys to ignore (`_other_spellings`).
 2. Choose one key for each attribute that the object spells in several ways (`_choose`).
 3. Record the chosen keys, and have the fast path regenerated if it should expect other keys (`_learn`).
+4. Warn if a key that is ignored looks like a typo for an attribute that no object has had (`_check_for_typos`).
 
-What has been learned affects only speed and warnings. The instance that an object becomes never depends on it.
+Once a key is ignored, the fast path skips it, so the checks of spelling cost nothing for later objects.
+
+What has been learned affects only speed and hints. The instance that an object becomes never depends on it.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from msgspec import Raw
 from informer.models.classes import Attribute
 from informer.models.fast_path import MAX_IGNORED_KEYS, RAW_NULL, can_be_struct_key
 from informer.models.shapes import Shape
-from informer.models.spelling import fold, nearest_first, warn_of_missed_key
+from informer.models.spelling import fold, is_typo, nearest_first, warn_of_missed_key, warn_of_typo
 
 _MAX_SEEN_KEYS = 4
 
@@ -34,7 +37,8 @@ class Field:
         attribute: The declaration.
         shape: Reads the value.
         fast_key: The key that the fast path expects.
-        seen_keys: The first few spellings under which objects have had this attribute. Writes use them to guess a key.
+        seen_keys: The first few spellings under which objects have had this attribute. They show that the model spells
+            it correctly, and writes use them to guess a key.
     """
 
     attribute: Attribute
@@ -54,7 +58,7 @@ class Field:
 
     def is_spelled(self, key: str) -> bool:
         """Return whether `key` differs from this attribute's key or argument only in case and word separators."""
-        return fold(key) in {fold(self.fast_key), fold(self.argument)}
+        return fold(key) in {fold(self.attribute.key), fold(self.argument)}
 
 
 @define(eq=False)
@@ -72,22 +76,25 @@ class KeyMatcher:
     fields: Sequence[Field]
     invalidate_fast_path: Callable[[], None]
     ignored_keys: set[str] = Factory(set)
-    _warned: set[Field] = Factory(set)
+    _warned: set[tuple[object, Field]] = Factory(set)
 
     def match(self, found: Mapping[str, Raw]) -> dict[Field, str]:
         """Return the key of each attribute in one object. An attribute that the object lacks gets its declared key."""
         keys = {field: field.attribute.key for field in self.fields}
         undeclared = sorted(found.keys() - self.ignored_keys - {*keys.values()})
-        for field, spellings in self._other_spellings(undeclared).items():
+        other_spellings, unread = self._other_spellings(undeclared)
+        for field, spellings in other_spellings.items():
             keys[field] = _choose(field.attribute.key, spellings, found)
         for field, key in keys.items():
             if key in found:
                 self._learn(field, key)
+        self._check_for_typos(unread)
         return keys
 
-    def _other_spellings(self, undeclared: Sequence[str]) -> dict[Field, list[str]]:
-        """Return the undeclared keys that each attribute accepts, and ignore the remaining keys from now on."""
+    def _other_spellings(self, undeclared: Sequence[str]) -> tuple[dict[Field, list[str]], list[str]]:
+        """Return the undeclared keys that each attribute accepts, and the remaining keys, which are ignored from now on."""
         spellings: dict[Field, list[str]] = {}
+        unread = []
         for key in undeclared:
             similar = [field for field in self.fields if field.is_spelled(key)]
             accepting = [field for field in similar if field.attribute.key_is_derived]
@@ -96,14 +103,22 @@ class KeyMatcher:
             if accepting:
                 continue
             if similar:
-                self._warn_once(similar[0], key)  # the class names another key, so this value is not read
+                self._warn_once(warn_of_missed_key, similar[0], key)  # the class names another key for it
             self._ignore(key)
-        return spellings
+            unread.append(key)
+        return spellings, unread
 
-    def _warn_once(self, field: Field, key: str) -> None:
-        if field not in self._warned:
-            self._warned.add(field)
-            warn_of_missed_key(self.class_name, field.argument, field.fast_key, key)
+    def _check_for_typos(self, unread: Sequence[str]) -> None:
+        never_seen = [field for field in self.fields if not field.seen_keys]
+        for key in unread:
+            for field in never_seen:
+                if is_typo(field.attribute.key, key):
+                    self._warn_once(warn_of_typo, field, key)
+
+    def _warn_once(self, warn: Callable[[str, str, str, str], None], field: Field, key: str) -> None:
+        if (warn, field) not in self._warned:
+            self._warned.add((warn, field))
+            warn(self.class_name, field.argument, field.attribute.key, key)
 
     def _ignore(self, key: str) -> None:
         if len(self.ignored_keys) >= MAX_IGNORED_KEYS:

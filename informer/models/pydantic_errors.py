@@ -14,6 +14,7 @@ from informer.codec import fields
 from informer.core.problems import Path, Problem
 from informer.models.expected import MISSING, UNSPECIFIED
 from informer.models.pydantic_nodes import Node
+from informer.models.spelling import missing_field
 
 ErrorDetails: TypeAlias = Mapping[str, Any]
 """One entry of `ValidationError.errors()`."""
@@ -37,7 +38,12 @@ def locate(node: Node, errors: Sequence[PendingError], raw: bytes, path: Path) -
     for step, below in errors_by_step.items():
         child = node.fields.get(str(step)) or node.item or Node(UNSPECIFIED)
         if _is_missing_field(below[0]) and raw.startswith(b"{"):
-            yield child.expected.problem(children.get(step, b""), (*path, step), MISSING)
+            if step in children:  # it is null
+                yield child.expected.problem(children[step], (*path, step), MISSING)
+            else:
+                undeclared = children.keys() - node.fields.keys()
+                was_seen = node.spelling.was_seen(str(step))
+                yield missing_field(child.expected, (*path, step), undeclared, was_seen=was_seen)
         elif step in children:
             yield from locate(child, below, children[step], (*path, step))
         else:  # a validator created this field, so the nearest real position is blamed

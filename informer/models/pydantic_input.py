@@ -21,7 +21,6 @@ from informer.models.fast_path import RAW_NULL
 from informer.models.pydantic_nodes import Node
 from informer.models.pydantic_precheck import Precheck
 from informer.models.shapes import MAX_PROBLEMS, split_object
-from informer.models.spelling import fold, warn_of_missed_key
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS
 """How many possibly coerced values are checked. Each is compared with each error, so the cost is quadratic."""
@@ -65,6 +64,7 @@ class Normalizer:
             self.suspects[path] = value
 
     def _normalize_fields(self, node: Node, found: Mapping[str, Raw], path: Path) -> dict[str, Raw]:
+        node.spelling.note_present(found)
         kept = dict.fromkeys(node.null_if_absent, RAW_NULL)
         for key, raw in found.items():
             value_node = node.fields.get(key, node.item)
@@ -79,9 +79,9 @@ class Normalizer:
         return kept
 
     def _note_undeclared(self, node: Node, key: str) -> None:
-        declared_key = node.unwarned_keys.pop(fold(key), None)
-        if declared_key is not None:
-            warn_of_missed_key(*node.attributes[declared_key], declared_key, key)
+        if self.precheck.ignores(node, key):
+            return  # an earlier object had it too, so its spelling has been checked
+        node.spelling.check(key)
         self.precheck.ignore(node, key)
 
 

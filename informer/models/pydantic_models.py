@@ -151,7 +151,7 @@ def _timedelta_attributes(nodes: NodeTree) -> Iterator[str]:
     for node in nodes:
         for key, value in node.fields.items():
             if any(part.is_timedelta for part in value.with_item()):
-                yield ".".join(node.attributes[key])
+                yield ".".join(node.spelling.attributes[key])
 
 
 # ---------------------------------------------------------------------- which classes pydantic handles
@@ -183,7 +183,7 @@ def _dataclass_needs_pydantic(cls: Any) -> bool:
         return False  # pydantic would look for `node_name`, but objects have `nodeName`
     if any(node.is_timedelta for node in nodes):
         return False  # pydantic would reject `10m`
-    if _has_validator_of_input(cls):
+    if pydantic_schemas.has_validator_of_input(pydantic_schemas.adapter(cls).core_schema):
         return True
     return any(_needs_json_value(part) for value in nodes.root.fields.values() for part in value.with_item())
 
@@ -197,16 +197,6 @@ def _relies_on_camel_case(cls: type, fields: Sequence[PydanticField]) -> bool:
     if not dataclasses.is_dataclass(cls) or any(map(_has_alias, fields)):
         return False
     return any(camel(field.name) != field.name for field in fields)
-
-
-def _has_validator_of_input(cls: Any) -> bool:
-    """Return whether a class has a `model_validator` that expects the JSON object, in mode "before" or "wrap"."""
-    schema = pydantic_schemas.adapter(cls).core_schema
-    while "schema" in schema:
-        schema = schema["schema"]
-        if schema["type"] in {"function-before", "function-wrap"}:
-            return True
-    return False
 
 
 def _needs_json_value(node: Node) -> bool:

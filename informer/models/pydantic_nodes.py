@@ -21,8 +21,8 @@ from attrs import Factory, define
 from informer.models import pydantic_schemas
 from informer.models.expected import LIST, OBJECT, Expected, any_of, of_hint
 from informer.models.pydantic_schemas import PydanticField, Schema
+from informer.models.pydantic_spelling import SpellingCheck
 from informer.models.pydantic_types import OWN_TYPE
-from informer.models.spelling import fold
 
 # The following tables are keyed by the `type` of a core schema.
 _SCALARS: Mapping[str, type] = {
@@ -75,8 +75,7 @@ class Node:
         item: The node of the items of a list, or of the values of a map.
         drop_if_null: The keys that must be removed when they are null, so that pydantic applies their default.
         null_if_absent: The keys that have no default but accept None. They are added as null when they are absent.
-        attributes: The names of the class and the attribute for each key, for warnings.
-        unwarned_keys: The declared key for each folded spelling, until a warning about that spelling is logged.
+        spelling: Warns about undeclared keys that resemble a declared one.
     """
 
     expected: Expected
@@ -92,8 +91,7 @@ class Node:
     item: Node | None = None
     drop_if_null: set[str] = Factory(set)
     null_if_absent: set[str] = Factory(set)
-    attributes: dict[str, tuple[str, str]] = Factory(dict)
-    unwarned_keys: dict[str, str] = Factory(dict)
+    spelling: SpellingCheck = Factory(SpellingCheck)
 
     def with_item(self) -> list[Node]:
         """Return this node, followed by the node of its items if it is a collection."""
@@ -184,12 +182,14 @@ class NodeTree:
         for schema, config in classes:
             if schema.get("extra_behavior", config.get("extra_fields_behavior")) == "forbid":
                 node.forbids_unknown = True
+            is_wrapped = node.has_validator and node.allows_coercion  # by a field's validator, or in mode "wrap"
+            if is_wrapped or pydantic_schemas.has_validator_of_input(schema):
+                node.spelling.may_be_renamed = True
             class_name = getattr(schema.get("cls"), "__name__", "TypedDict")
             for field in pydantic_schemas.fields(schema, config):
                 for path in field.read_at:
                     key = str(path[0])
-                    node.attributes[key] = (class_name, field.name)
-                    node.unwarned_keys |= {fold(key): key, fold(field.name): key}
+                    node.spelling.declare(key, class_name, field.name)
                     if len(path) == 1:
                         direct_fields.append((key, field))
                         value_schema = field.schema

@@ -51,11 +51,15 @@ class Precheck:
         # Generating the decoder takes 30 ms for a model of 150 classes, so it is done only after 1, 2, 4, 8... failures.
         return self._is_outdated and self._failures.bit_count() <= 1
 
+    def ignores(self, node: Node, key: str) -> bool:
+        """Return whether an undeclared key at this node is already ignored."""
+        return key in self._ignored_keys.get(node, ())
+
     def ignore(self, node: Node, key: str) -> None:
         """Let later objects pass although they have an undeclared key at this node."""
         ignored = self._ignored_keys.setdefault(node, set())
-        if key in ignored or len(ignored) >= MAX_IGNORED_KEYS:
-            return
+        if len(ignored) >= MAX_IGNORED_KEYS:
+            return  # the object may be a map with arbitrary keys, which would grow the set without end
         if can_be_struct_key(key):
             ignored.add(key)
             self._is_outdated = True

@@ -69,6 +69,15 @@ def walk(schema: Any) -> Iterator[Schema]:
                 yield from walk(entry)
 
 
+def has_validator_of_input(schema: Schema) -> bool:
+    """Return whether the schema of a class wraps a `model_validator` that gets the JSON object before its fields do."""
+    while "schema" in schema:
+        schema = schema["schema"]
+        if schema["type"] in {"function-before", "function-wrap"}:
+            return True
+    return False
+
+
 def fields(schema: Schema, config: Mapping[str, Any]) -> Iterator[PydanticField]:
     """Yield the attributes in the schema of a class. A `RootModel` has none."""
     while "schema" in schema and schema["type"] not in _FIELD_LISTS:  # skip the class's validators

@@ -130,7 +130,7 @@ class Nullable(Shape):
         decoded_as, convert = self.inner.fast_path(visited)
         if decoded_as is Raw:
             return super().fast_path(visited)  # msgspec allows no union with Raw
-        optional: Any = Optional[decoded_as]  # type: ignore[valid-type]  # noqa: UP045 - built at run time
+        optional: Any = Optional[decoded_as]  # noqa: UP045 - built at run time
         if convert is None:
             return FastPath(optional, None)
         return FastPath(optional, lambda value: None if value is None else convert(value))

@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 from attrs import define
 
 from informer.core.problems import Path, Problem
-from informer.models.expected import MISSING
 from informer.models.shapes import Shape, split_object
+from informer.models.spelling import missing_field
 
 _Outcome: TypeAlias = tuple[Any, list[Problem]]
 
@@ -39,7 +39,7 @@ class TaggedUnion(Shape):
             return None
         tag_path = (*path, self.key)
         if self.key not in fields:
-            problems.append(self.tag.expected.problem(b"", tag_path, MISSING))
+            problems.append(missing_field(self.tag.expected, tag_path, fields, was_seen=False))
             return None
         tag = self.tag.read(bytes(fields[self.key]), tag_path, problems)
         if tag not in self.classes:

@@ -113,7 +113,7 @@ def generated(schema: dict[str, Any], kind: str, file: Path, monkeypatch: pytest
             output=file,
             output_model_type=generator.DataModelType(kind),
             class_name="Root",
-            snake_case_field=True,
+            snake_case_field=kind != "typing.TypedDict",  # a TypedDict has no aliases
             formatters=[],
         )
         spec = importlib.util.spec_from_file_location(file.stem, file)

@@ -1,0 +1,262 @@
+"""Keys that a model spells differently from the objects: other styles are read, and typos are named."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Literal
+
+import attrs
+import pytest
+
+from informer import Duration, InformerFactory
+from informer.models.reader import Reader, UnfitError
+from tests.controller.operating import WEBSITES
+from tests.models.reading import LIBRARIES, REQUIRED, THINGS, make, named, problems, read, thing
+from tests.models.writing import written_back
+
+each_kind = pytest.mark.parametrize("library", [*LIBRARIES, "TypedDict"])
+derived_keys = pytest.mark.parametrize("library", ["attrs", "dataclass"])
+
+
+def spec_class(library: str, **fields: tuple[Any, Any]) -> type:
+    if library != "TypedDict":
+        return make(library, "Spec", **fields)
+    from typing import NotRequired, TypedDict
+
+    hints = {name: hint if default is REQUIRED else NotRequired[hint] for name, (hint, default) in fields.items()}
+    return TypedDict("Spec", hints)
+
+
+def warnings(caplog) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
+
+
+def read_all(model: type, *objects: Any) -> Reader:
+    reader = Reader(model, THINGS)
+    for value in objects:
+        reader.read(thing(value))
+    return reader
+
+
+# ---------------------------------------------------------------------- an optional attribute with a typo
+
+
+@each_kind
+def test_typo_in_an_optional_attribute(library, caplog):
+    """When objects have `refresh` and the model has `refersh`, one warning should name both, and no value."""
+    model = spec_class(library, refersh=(Duration, Duration(minutes=10)))
+    read_all(model, {"size": 1}, {})
+    assert warnings(caplog) == []
+    read_all(model, {"size": 1}, {"refresh": "1h"}, {"refresh": "2h", "new": 1}, {"refersch": "1h"})
+    (text,) = warnings(caplog)
+    assert text.startswith("Spec.refersh reads the key 'refersh', but an object has 'refresh' instead")
+    assert "1h" not in text
+
+
+@each_kind
+@pytest.mark.parametrize(
+    ("attribute", "key"),
+    [
+        ("nmae", "name"),
+        ("node_nmae", "nodeName"),
+        ("max_replcas", "maxReplicas"),
+        ("drain_timeoutt", "drainTimeout"),
+        ("tolerence", "tolerance"),
+        ("imge", "image"),
+        ("monitor_dealy", "monitor-delay"),
+        ("pod_cdir", "podCIDR"),
+    ],
+)
+def test_kinds_of_typos(library, attribute, key, caplog):
+    """When letters are swapped, missing, doubled or replaced in one word, the warning should name the object's key."""
+    read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
+    (text,) = warnings(caplog)
+    assert f"has {key!r} instead" in text
+
+
+@each_kind
+@pytest.mark.parametrize(
+    ("attribute", "key"),
+    [
+        ("version", "versions"),
+        ("http_proxy", "httpsProxy"),
+        ("enable", "enabled"),
+        ("serve", "server"),
+        ("min_replicas", "maxReplicas"),
+        ("ingress", "egress"),
+        ("run_as_uid", "runAsGid"),
+        ("enable_tls", "enableMtls"),
+        ("host_ipc", "hostICP"),
+        ("port8080", "port8008"),
+        ("image", "imageID"),
+        ("header_value", "leaderValve"),
+    ],
+)
+def test_similar_siblings(library, attribute, key, caplog):
+    """When an object has only the sibling of a declared field, there should be no warning."""
+    read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
+    assert warnings(caplog) == []
+
+
+@each_kind
+def test_declared_key_that_objects_have(library, caplog):
+    """When this or an earlier object has the declared key, a similar key should be taken for another field."""
+    model = spec_class(library, header=(str, ""))
+    read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
+    read_all(model, {"header": "a", "other": 1}, {"leader": "b"})
+    read_all(spec_class(library, header=(str, ""), leader=(str, "")), {"leader": "b", "other": 1})
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("library", ["attrs", "msgspec"])
+def test_declared_key_seen_by_the_fast_path(library, caplog):
+    """When only the fast path has read the declared key, that should count as having seen it."""
+    read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("mode", ["before", "wrap"])
+def test_pydantic_validator_that_renames(mode, caplog):
+    """When a validator gets the JSON object and may rename its keys, only another case should cause a warning."""
+    pydantic = pytest.importorskip("pydantic")
+
+    class Spec(pydantic.BaseModel):
+        monitor_delay: int = 0
+        referrer: str = ""
+
+        @pydantic.model_validator(mode=mode)
+        @classmethod
+        def _renamed(cls, value: Any, then: Any) -> Any:
+            value = {"monitor_delay": value.get("monitor-delay", 0), "referrer": value.get("referer", "")}
+            return then(value) if mode == "wrap" else value
+
+    assert read(Spec, {"monitor-delay": 5, "referer": "a"}).referrer == "a"
+    assert warnings(caplog) == []
+    read(Spec, {"Referrer": "a"})
+    assert len(warnings(caplog)) == 1
+
+
+# ---------------------------------------------------------------------- a required attribute with a typo
+
+
+@each_kind
+async def test_typo_in_a_required_attribute(server, library, caplog):
+    """When the model requires `domian`, the log should say that objects have `domain`, and offer no patch."""
+    for name in "ab":
+        server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"domain": "a.test"}})
+    model = make("attrs", spec=(spec_class(library, domian=(str, REQUIRED)), REQUIRED))
+    async with server.api_client() as api, InformerFactory(api) as factory:
+        informer = factory.informer(WEBSITES, model=model)
+        await factory.wait_for_sync(timeout=10)
+        assert [entry.fix_commands() for entry in informer.lister.withheld()] == [(), ()]
+    assert "spec.domian: required and missing; the object has the similar key 'domain'" in caplog.text
+    assert "check whether the model misspells 'domian'" in caplog.text
+    assert "kubectl patch" not in caplog.text
+
+
+@each_kind
+@pytest.mark.parametrize(
+    ("attribute", "key", "is_named"),
+    [
+        ("replica", "replicas", True),
+        ("uri", "url", True),
+        ("id", "ip", False),
+        ("minimum", "maximum", False),
+    ],
+)
+def test_key_beside_a_missing_field(library, attribute, key, is_named):
+    """When a required field is missing, the problem should name an undeclared key that is one slip away."""
+    (problem,) = problems(spec_class(library, **{attribute: (int, REQUIRED)}), {key: 1})
+    assert problem.reason == "required and missing" + f"; the object has the similar key {key!r}" * is_named
+    assert bool(problem.no_command) == is_named
+
+
+@each_kind
+def test_declared_key_beside_a_missing_field(library):
+    """When the similar key is declared too, or the field is null, the problem should be an ordinary one."""
+    both = spec_class(library, port=(int, REQUIRED), ports=(int, 0))
+    assert [problem.reason for problem in problems(both, {"ports": 1})] == ["required and missing"]
+    (null,) = problems(spec_class(library, port=(int, REQUIRED)), {"port": None, "ports": 1})
+    assert (null.reason, null.no_command) == ("required and missing", "")
+
+
+@each_kind
+def test_typo_in_one_object(library):
+    """When other objects have the required key, the object with the typo should keep its fix command."""
+    reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
+    with pytest.raises(UnfitError) as caught:
+        reader.read(thing({"domian": "a"}))
+    (problem,) = caught.value.problems
+    assert (problem.reason, problem.no_command) == ("required and missing; the object has the similar key 'domian'", "")
+
+
+def test_typo_in_the_tag_of_a_union():
+    """When the classes of a union misspell their tag, the problem should name the object's key."""
+    cat, dog = (make("attrs", tpye=(Literal[tag], REQUIRED)) for tag in ("cat", "dog"))
+    (problem,) = problems(make("attrs", pet=(cat | dog, REQUIRED)), {"pet": {"type": "cat"}})
+    assert "the similar key 'type'" in problem.reason
+    assert problem.no_command
+
+
+# ---------------------------------------------------------------------- hyphens
+
+
+@derived_keys
+def test_hyphens_are_read(library, caplog):
+    """When an attribute names no key, a key with hyphens should be read and validated, but not a flag's dashes."""
+    model = make(library, monitor_delay=(int, 0), verbose=(bool, False))
+    assert read(model, {"monitor-delay": 5, "--verbose": True}) == model(monitor_delay=5)
+    assert named(model, {"monitor-delay": "5"}) == [("monitor-delay", '"5"')]
+    assert warnings(caplog) == []
+
+
+@derived_keys
+@pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
+async def test_hyphens_come_last(server, library, key):
+    """When an object also has a spelling without hyphens, that one should be read and written, as it always was."""
+    model = make(library, monitor_delay=(int, 0))
+    reader = read_all(model, {"monitor-delay": 1})
+    assert reader.read(thing({"monitor-delay": "ignored", key: 2})).monitor_delay == 2
+    stored = await written_back(server, model, {"monitor-delay": 1, key: 2}, lambda s: setattr(s, "monitor_delay", 3))
+    assert stored == {"monitor-delay": 1, key: 3}
+
+
+@derived_keys
+@pytest.mark.parametrize("call", ["patch", "apply"])
+async def test_hyphens_are_written_back(server, library, call):
+    """When a value was read from a key with hyphens, a change should be written there, also inside a list."""
+    probe = make(library, monitor_delay=(int, 0))
+    model = make(library, monitor_delay=(int, 0), probes=(list[probe], REQUIRED))
+
+    def change(spec):
+        spec.monitor_delay = spec.probes[0].monitor_delay = 9
+        spec.probes.append(probe(monitor_delay=7))
+
+    stored = await written_back(server, model, {"monitor-delay": 1, "probes": [{"monitor-delay": 2}]}, change, call)
+    assert stored == {"monitor-delay": 9, "probes": [{"monitor-delay": 9}, {"monitor-delay": 7}]}
+
+
+async def test_key_that_another_attribute_names(server):
+    """When another attribute names the key with hyphens, the attribute without a key should neither read nor write it."""
+
+    @attrs.define
+    class Spec:
+        monitor_delay: int = 0
+        legacy: int | None = attrs.field(default=None, metadata={"json": "monitor-delay"})
+
+    def migrate(spec):
+        assert spec.monitor_delay == 0
+        spec.monitor_delay, spec.legacy = spec.legacy + 1, None
+
+    assert await written_back(server, Spec, {"monitor-delay": 5}, migrate, "apply") == {
+        "monitor-delay": 5,
+        "monitorDelay": 6,
+    }
+
+
+@pytest.mark.parametrize("library", ["msgspec", "pydantic", "TypedDict"])
+def test_hyphens_in_a_class_that_names_its_keys(library, caplog):
+    """When a class reads only its own keys, a key with hyphens should stay unread and get one warning with the fix."""
+    read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
+    (text,) = warnings(caplog)
+    assert "but an object has 'monitor-delay', whose value is lost. To fix it, name that key" in text
