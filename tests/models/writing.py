@@ -13,9 +13,11 @@ from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, make
 
 
-async def reconciled(server, model: type, spec: Any, act) -> dict[str, Any]:
+async def reconciled(server, model: type, spec: Any, act, status: Any = None) -> dict[str, Any]:
     """Create a Website with this spec, await `act(instance, context)` once, and return the stored object."""
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
+    if status:
+        server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
     done = asyncio.get_running_loop().create_future()
 
     async def reconcile(site, context):

@@ -1,0 +1,144 @@
+"""What a problem says for the less common errors of a `decode=` function: its path, its types, and whether it is fixable."""
+
+from __future__ import annotations
+
+import json
+from typing import Annotated, Any
+
+import msgspec
+import pytest
+
+from informer import Problem
+from informer.models.decode_errors import problems_of
+
+
+def decoded(decode: Any, value: Any, *, again: bool = False) -> list[Problem]:
+    raw = json.dumps(value).encode()
+    with pytest.raises(Exception) as caught:
+        decode(raw)
+    return problems_of(caught.value, raw, decode if again else None)
+
+
+def struct(hint: Any, **options: Any) -> Any:
+    return msgspec.json.Decoder(msgspec.defstruct("Thing", [("it", hint)], **options)).decode
+
+
+def summary(problem: Problem) -> tuple[str, tuple[str, ...], bool]:
+    return problem.path_text, problem.expected_types, bool(problem.no_command)
+
+
+class Strict(msgspec.Struct, forbid_unknown_fields=True):
+    size: int = 0
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "expected"),
+    [
+        (int | None, "a", ("it", ("integer",), False)),
+        (list[int], "a", ("it", ("array",), False)),
+        (int, {"a": 1}, ("it", ("integer",), False)),
+        (Annotated[str, msgspec.Meta(pattern="^b")], "a", ("it", ("string",), False)),
+        (Strict, {"other": 1}, ("", (), False)),
+        (dict[int, int], {"a": 1}, ("it", (), True)),
+        (dict[str, int], {"a": 1, "b": "2"}, ("it.b", ("integer",), False)),
+        (dict[str, int], {"a": "1", "b": "2"}, ("it", (), True)),
+        (dict[str, dict[str, int]], {"a": {"x": "1", "y": "2"}}, ("it", (), True)),
+        (dict[str, dict[str, int] | int], {"a": 1, "b": {"x": "2"}}, ("it.b.x", ("integer",), False)),
+        (dict[str, Annotated[int, msgspec.Meta(ge=1)]], {"a": 1, "b": 0}, ("it", (), True)),
+    ],
+)
+def test_msgspec(hint, value, expected):
+    """When msgspec rejects a value, the problem should have a path and types only as far as they are certain."""
+    (problem,) = decoded(struct(hint), {"it": value})
+    assert summary(problem) == expected
+
+
+@pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
+def test_validator_of_msgspec(value, expected):
+    """When an error names no type, a string should stay a string, and a list should not be replaced as a whole."""
+    error = msgspec.ValidationError("too odd - at `$.it`")
+    (problem,) = problems_of(error, json.dumps({"it": value}).encode())
+    assert summary(problem) == ("it", *expected)
+
+
+@pytest.mark.parametrize("again", [False, True])
+@pytest.mark.parametrize("path", ["$.other[...]", "$.other", "$ odd"])
+def test_path_that_the_object_lacks(path, again):
+    """When the function decoded only a part of the object, the problem should have no path and name no line of code."""
+
+    def decode(_: bytes) -> None:
+        raise msgspec.ValidationError(f"Expected `int`, got `str` - at `{path}`")
+
+    (problem,) = decoded(decode, {"it": "a"}, again=again)
+    assert (problem.path, problem.reason) == ((), f"ValidationError: Expected `int`, got `str` - at `{path}`")
+
+
+def test_bug_in_the_function():
+    """When the function raises an ordinary exception, the reason should name its line, if Python code raised it."""
+    (problem,) = decoded(lambda raw: json.loads(raw)["size"], {})
+    assert problem.reason.startswith("KeyError: 'size' (raised at test_decoder_messages.py:")
+    assert problems_of(KeyError("size"), b"{}")[0].reason == "KeyError: 'size'"
+
+
+def pydantic_problems(hint: Any, value: Any, **config: Any) -> list[Problem]:
+    model = pytest.importorskip("pydantic").create_model("Thing", __config__=config, it=(hint, ...))
+    return decoded(model.model_validate_json, value)
+
+
+def test_pydantic_types():
+    """When pydantic rejects a value, the problem should have the types of all branches, or of the sized container."""
+    field = pytest.importorskip("pydantic").Field(min_length=1)
+    assert {summary(one) for one in pydantic_problems(int | bool, {"it": "a"})} == {
+        ("it", ("integer", "boolean"), False)
+    }
+    assert summary(*pydantic_problems(Annotated[list, field], {"it": []})) == ("it", ("array",), False)
+    assert summary(*pydantic_problems(Annotated[dict, field], {"it": {}})) == ("it", ("object",), False)
+    assert {one.path_text for one in pydantic_problems(int | bool, {"it": [1]})} == {"it"}
+
+
+def test_pydantic_names():
+    """When pydantic rejects a key and not its value, the problem should have no fix command."""
+    assert summary(*pydantic_problems(dict[int, int], {"it": {"a": 1}}))[::2] == ("it.a", True)
+    assert summary(*pydantic_problems(int, {"it": 1, "other": 1}, extra="forbid"))[::2] == ("other", True)
+
+
+def test_pydantic_paths_that_the_object_lacks():
+    """When pydantic's location leads nowhere in the object, the problem should have no path."""
+    pydantic = pytest.importorskip("pydantic")
+    inner = pydantic.create_model("Inner", size=(int, ...))
+    moved = Annotated[inner, pydantic.BeforeValidator(lambda value: {"size": value["old"]})]
+    assert [one.path for one in pydantic_problems(moved, {"it": {"old": "a"}})] == [()]
+    assert [one.path for one in pydantic_problems(tuple[int, int], {"it": [1]})] == [()]
+    assert {one.path for one in pydantic_problems(inner | list[int], {"it": {"a": 1}})} == {(), ("it",)}
+
+
+class Note(str):
+    """A note as cattrs attaches it to an exception."""
+
+    __slots__ = ("__dict__",)
+
+
+def note(**facts: Any) -> Note:
+    made = Note("while structuring")
+    vars(made).update(facts)
+    return made
+
+
+@pytest.mark.parametrize(
+    ("notes", "expected"),
+    [
+        ([note(name="max_size", type=int)], ("maxSize", ("integer",))),
+        ([note(name="min_size", type=int)], ("min_size", ("integer",))),
+        ([note(name="all", type=list), note(index=0, type=bool)], ("all[0]", ("boolean",))),
+        ([note(name="all", type=list), note(index=7, type=bool)], ("", ("boolean",))),
+        ([note(name="maxSize", type=int), "a remark"], ("maxSize", ("string",))),
+        ([], ("", ())),
+    ],
+)
+def test_notes_of_cattrs(notes, expected):
+    """When cattrs names an attribute or an index, the problem should have that field's path in the object's spelling."""
+    error = ValueError("invalid")
+    error.__notes__ = notes
+    raw = b'{"maxSize":"a","min_size":"a","all":["a"]}'
+    (problem,) = problems_of(ExceptionGroup("while structuring", [error]), raw)
+    assert summary(problem)[:2] == expected

@@ -1,0 +1,112 @@
+"""Ordinary objects stay on the fast paths, and what a reader remembers about keys is bounded."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from informer import Duration, Metadata
+from informer.models import class_shape, pydantic_input
+from informer.models.fast_path import MAX_IGNORED_KEYS
+from informer.models.reader import Reader
+from tests.models.reading import REQUIRED, THINGS, each_library, make, thing
+
+
+def count_calls(monkeypatch, owner: Any, name: str) -> list[None]:
+    calls, original = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *a, **k: calls.append(None) or original(*a, **k))
+    return calls
+
+
+@pytest.fixture
+def is_fast(monkeypatch):
+    """Return a function that reads an object, and tells whether no slow path ran for it."""
+    slow = [
+        count_calls(monkeypatch, class_shape.ClassShape, "read"),
+        count_calls(monkeypatch, pydantic_input.Normalizer, "normalize"),
+    ]
+
+    def check(reader: Reader, value: Any) -> bool:
+        before = sum(map(len, slow))
+        reader.read(thing(value))
+        return sum(map(len, slow)) == before
+
+    return check
+
+
+@each_library
+def test_ordinary_objects(library, is_fast):
+    """When an object has only keys that the reader has met, it should be read without the slow path."""
+    item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
+    model = make(
+        library,
+        metadata=(Metadata, REQUIRED),
+        items=(list[item | None], REQUIRED),
+        by_name=(dict[str, item], REQUIRED),
+        either=(int | str, 0),
+        pair=(tuple[str, ...], ()),
+        wait=(Duration, Duration()),
+        note=(str | None, None),
+    )
+    value = {
+        "metadata": {"name": "a", "managedFields": []},
+        "items": [{"wait": "1s", "pointer": None, "other": 1}, {"wait": None, "pointer": 1}, None],
+        "byName": {"a": {"size": 1, "pointer": 1, "other": 1}},
+        "either": "5%",
+        "pair": ["a"],
+        "note": None,
+        "status": {},
+    }
+    reader = Reader(model, THINGS)
+    assert [is_fast(reader, value) for _ in range(3)] == [False, True, True]
+
+
+def test_leaf_type_in_a_tuple(is_fast):
+    """When a fixed tuple has a leaf type, the fast path should decode it."""
+    assert is_fast(Reader(make("attrs", it=(tuple[Duration, int], REQUIRED)), THINGS), {"it": ["1s", 1]})
+
+
+def test_spelling_that_the_fast_path_expects(is_fast):
+    """When objects spell a key in several ways, the first spelling should be fast, until the declared one appears."""
+    reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
+    keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]
+    assert [is_fast(reader, {key: "a"}) for key in keys] == [False, True, False, True, False, True, False]
+
+
+def test_remembered_spellings_are_bounded():
+    """When objects spell a key in endless ways, only the first few should be remembered."""
+    model = make("attrs", pod_ip=(str, ""))
+    reader = Reader(model, THINGS)
+    for n in range(1, 20):
+        reader.read(thing({f"pod{'_' * n}ip": "a"}))
+    assert len(reader.spellings(model, "pod_ip")) == 4
+    assert reader.spellings(model, "other") == reader.spellings(Metadata, "pod_ip") == set()
+
+
+@pytest.mark.parametrize("library", ["attrs", "pydantic"])
+@pytest.mark.parametrize(
+    ("keys", "fast"),
+    [
+        ([f"key{n}" for n in range(MAX_IGNORED_KEYS)], True),
+        ([f"key{n}" for n in range(MAX_IGNORED_KEYS + 1)], False),
+        (['a"b'], False),
+    ],
+)
+def test_ignored_keys_are_bounded(library, keys, fast, is_fast):
+    """When an object has too many undeclared keys, or one that msgspec cannot name, it should stay on the slow path."""
+    reader = Reader(make(library, size=(int, 0)), THINGS)
+    assert [is_fast(reader, dict.fromkeys(keys, 1)) for _ in range(2)] == [False, fast]
+
+
+def test_precheck_is_regenerated_with_backoff(monkeypatch):
+    """When objects keep bringing new keys, pydantic's precheck should be regenerated ever more rarely, and else never."""
+    reader = Reader(make("pydantic", size=(int, 0)), THINGS)
+    generated = count_calls(monkeypatch, msgspec, "defstruct")
+    for _ in range(10):
+        reader.read(thing({"size": None}))
+    assert len(generated) == 1
+    for n in range(30):
+        reader.read(thing({f"key{n}": 1}))
+    assert len(generated) == 3  # after 16 and 32 failures

@@ -1,0 +1,443 @@
+"""Less common type hints, converters and constructors: what each accepts, and how its problems are described."""
+
+from __future__ import annotations
+
+import base64
+import collections
+import dataclasses
+import enum
+import gc
+import sys
+import types
+import typing
+from datetime import UTC, date, datetime, timedelta
+from ipaddress import IPv4Address
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+
+import attrs
+import msgspec
+import pytest
+
+from informer import Duration, KubeObject, Metadata, Quantity, Resource
+from informer.models.reader import Reader, UnfitError
+from tests.models.reading import REQUIRED, THINGS, each_library, make, named, problems, read, thing
+
+T = TypeVar("T")
+
+
+def holder(hint: Any, library: str = "attrs") -> type:
+    return make(library, it=(hint, REQUIRED))
+
+
+def converted(hint: Any, converter: Any) -> type:
+    return attrs.define(type("Spec", (), {"__annotations__": {"it": hint}, "it": attrs.field(converter=converter)}))
+
+
+def alias(name: str, value: Any, *parameters: Any) -> Any:
+    return pytest.importorskip("typing_extensions").TypeAliasType(name, value, type_params=parameters)
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+    HIGH = 2
+
+
+class Point(NamedTuple):
+    x: int
+    next: Point | None = None
+
+
+class Row(msgspec.Struct, array_like=True):
+    x: int
+
+
+@attrs.frozen
+class Box(Generic[T]):
+    it: T
+
+
+# ---------------------------------------------------------------------- descriptions
+
+
+@each_library
+@pytest.mark.parametrize(
+    ("hint", "words", "json_types"),
+    [
+        (Literal["a", "b"], "one of a, b", ("string",)),
+        (Literal["a"], "a", ("string",)),
+        (Literal[True], "true", ("boolean",)),
+        (Level, "one of 1, 2", ("integer",)),
+        (tuple[int, str], "a list", ("array",)),
+        (dict[str, int], "an object", ("object",)),
+        (bytes, "a value of type bytes", ()),
+        (int | date, "an integer or a value of type date", ()),
+        (int | bool, "an integer or true or false", ("integer", "boolean")),
+    ],
+)
+def test_expected_values(library, hint, words, json_types):
+    """When a required field is missing, its problem should describe the valid values in words and as JSON types."""
+    (problem,) = problems(holder(hint, library), {})
+    assert (problem.expected, problem.expected_types) == (words, json_types)
+
+
+@each_library
+def test_literal_with_none(library):
+    """When a Literal includes None, the field may be absent, and its other values should decide the JSON type."""
+    model = holder(Literal["a", None], library)
+    assert read(model, {}).it is None
+    assert problems(model, {"it": 5})[0].expected_types == ("string",)
+
+
+@pytest.mark.parametrize("hint", [Point, Row])
+def test_classes_that_are_arrays(hint):
+    """When a NamedTuple or an array-like Struct is used, it should be read from an array and not from an object."""
+    assert read(holder(hint), {"it": [1]}).it == hint(1)
+    assert "object" not in problems(holder(hint), {"it": {"x": 1}})[0].expected_types
+
+
+def test_message_of_the_error():
+    """When an object is invalid, the exception should name the first invalid field, or say that it is the root."""
+
+    @attrs.define
+    class Never:
+        size: int
+
+        def __attrs_post_init__(self) -> None:
+            raise ValueError("never")
+
+    with pytest.raises(UnfitError, match="^it does not fit Never at size$"):
+        read(Never, {})
+    with pytest.raises(UnfitError, match="^it does not fit Never at its root$"):
+        read(Never, {"size": 1})
+    assert named(Never, {"size": 1}) == [("", "")]
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (ValueError("too big", "more"), "too big"),
+        (ValueError(""), "ValueError"),
+        (ValueError(), "ValueError (raised at test_hints.py:"),
+        (ValueError(5), "ValueError: 5 (raised at test_hints.py:"),
+        (KeyError("size"), "KeyError: 'size' (raised at test_hints.py:"),
+    ],
+)
+def test_verdict_or_bug(error, reason):
+    """When a constructor raises, a ValueError's message should be the reason, and anything else should name its line."""
+
+    @dataclasses.dataclass
+    class Spec:
+        def __post_init__(self) -> None:
+            raise error
+
+    (problem,) = problems(Spec, {})
+    assert problem.reason.rstrip("0123456789)") == reason
+
+
+def test_blame_among_optional_and_required_fields():
+    """When a whole-class validator rejects one optional field, absent and required fields should not share the blame."""
+
+    @attrs.define
+    class Spec:
+        name: str
+        absent: int = attrs.field(default=0, validator=attrs.validators.ge(0))
+        size: int = 0
+
+        def __attrs_post_init__(self) -> None:
+            if self.size < 0:
+                raise KeyError("absent")
+
+    assert named(Spec, {"name": "a", "size": -1}) == [("size", "-1")]
+
+
+def test_problems_are_limited_per_list():
+    """When an earlier field has problems, a later list should still report its own first hundred."""
+    model = make("attrs", first=(list[int], REQUIRED), second=(list[int], REQUIRED))
+    assert len(problems(model, {"first": ["a"] * 60, "second": ["a"] * 150})) == 160
+
+
+# ---------------------------------------------------------------------- scalars and collections
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "expected"),
+    [
+        (object, {"a": 1}, {"a": 1}),
+        (typing.LiteralString, "a", "a"),
+        (tuple, [1, "a"], (1, "a")),
+        (typing.Tuple, [1], (1,)),  # noqa: UP006
+        (set, [1], {1}),
+        (dict, {"a": None}, {"a": None}),
+        (dict[int, str], {"1": "a"}, {1: "a"}),
+        (collections.OrderedDict[str, int], {"a": 1}, collections.OrderedDict(a=1)),
+        (collections.deque[Duration], ["1s"], collections.deque([timedelta(seconds=1)])),
+        (list[Box[int] | None], [{"it": 1}, None], [Box(1), None]),
+        (list[Duration | None], ["1s", None], [timedelta(seconds=1), None]),
+        (list[int | None], [1, None], [1, None]),
+        (Annotated[datetime, msgspec.Meta(tz=False)], "2030-01-02T00:00:00", datetime(2030, 1, 2)),  # noqa: DTZ001
+        (datetime, "2030-01-02T00:00:00Z", datetime(2030, 1, 2, tzinfo=UTC)),
+        (Any | int, "a", "a"),
+        (int | list[int], None, []),
+    ],
+)
+def test_value_of_a_hint(hint, value, expected):
+    """When a hint is a less common scalar or container, the attribute should have exactly that type."""
+    found = read(holder(hint), {"it": value}).it
+    assert (type(found), found) == (type(expected), expected)
+
+
+def test_timestamp_without_a_zone():
+    """When a timestamp has no time zone, it should be invalid, as in Go."""
+    assert named(holder(datetime), {"it": "2030-01-02T00:00:00"}) == [("it", '"2030-01-02T00:00:00"')]
+
+
+def test_null_for_raw_json():
+    """When an attribute is undecoded JSON, null should give its default, and a list should keep a null item."""
+    model = make("msgspec", it=(msgspec.Raw, msgspec.Raw(b"0")), all=(list[msgspec.Raw | None], REQUIRED))
+    found = read(model, {"it": None, "all": [None, 1]})
+    assert (bytes(found.it), found.all) == (b"0", [None, msgspec.Raw(b"1")])
+
+
+def test_raw_json_does_not_keep_the_object():
+    """When an attribute is undecoded JSON, it should not keep the bytes of the whole object alive."""
+    reader, obj = Reader(holder(msgspec.Raw), THINGS), thing({"it": [1]})
+    gc.collect()
+    before = sys.getrefcount(obj.raw)
+    found = reader.read(obj)
+    assert (sys.getrefcount(obj.raw), bytes(found.it)) == (before, b"[1]")
+
+
+@pytest.mark.parametrize(
+    ("hint", "why"),
+    [
+        (Annotated[list[int], msgspec.Meta(pattern="a")], "pattern"),
+        (Annotated[dict[str, int], msgspec.Meta(pattern="a")], "pattern"),
+        (tuple[int, list[IPv4Address]], "IPv4Address is no model"),
+    ],
+)
+def test_hints_that_msgspec_rejects(hint, why):
+    """When msgspec cannot apply a constraint or read a nested type, a TypeError should name the attribute."""
+    with pytest.raises(TypeError, match=rf"Thing\.it cannot be read from JSON: .*{why}"):
+        Reader(holder(hint), THINGS)
+
+
+# ---------------------------------------------------------------------- type variables and aliases
+
+
+def test_type_variable_without_an_argument():
+    """When a generic class gets no type argument, its variable's default, bound or constraints should apply."""
+    with_default = pytest.importorskip("typing_extensions").TypeVar("D", default=int)
+    for variable in (with_default, TypeVar("B", bound=int), TypeVar("C", int, bool)):
+        assert read(holder(variable), {"it": 1}).it == 1
+        assert named(holder(variable), {"it": "a"}) == [("it", '"a"')]
+    assert read(holder(T), {"it": "a"}).it == "a"
+
+
+def test_type_arguments_are_passed_down():
+    """When a generic class nests its variable in another, that should be substituted, but not in a bare generic class."""
+
+    @attrs.frozen
+    class Outer(Generic[T]):
+        nested: Box[list[T]]
+        bare: Box[Box]
+
+    value = {"nested": {"it": ["a"]}, "bare": {"it": {"it": "a"}}}
+    assert named(Outer[int], value) == [("nested.it[0]", '"a"')]
+
+
+def test_aliases_that_cannot_work():
+    """When an alias hides an unhashable item, or never stops growing, a TypeError should say so."""
+    with pytest.raises(TypeError, match="cannot be hashed"):
+        Reader(holder(set[alias("Items", list[int])]), THINGS)
+    assert read(holder(set[alias("Item", int)]), {"it": [1]}).it == {1}
+    with pytest.raises(TypeError, match="Deep has other type arguments at each level"):
+        Reader(holder(alias("Deep", list["Deep[list[T]]"], T)[int]), THINGS)  # noqa: F821
+
+
+def test_null_in_a_recursive_alias():
+    """When a recursive alias allows None, a map in it should keep a null value; otherwise the entry should be absent."""
+    nullable = alias("Tree", typing.Optional[dict[str, "Tree"]])  # noqa: F821, UP045
+    assert read(holder(nullable), {"it": {"a": None}}).it == {"a": None}
+    assert read(holder(alias("Strict", dict[str, "Strict"])), {"it": {"a": None}}).it == {}  # noqa: F821
+
+
+# ---------------------------------------------------------------------- unions of classes
+
+
+def pet(tag: Any, **more: Any) -> type:
+    return make("attrs", **more, type=(tag, REQUIRED))
+
+
+def test_tag_selects_the_class():
+    """When the classes have distinct tags, an unknown tag should be one problem that lists all tags."""
+    cat = pet(Literal["cat"], version=(Literal[1], 1), only_here=(Literal["a"], "a"), lives=(int, REQUIRED))
+    dog = pet(Literal["dog"], version=(Literal[1], 1))
+    (problem,) = problems(holder(cat | dog | int), {"it": {"type": "cow"}})
+    assert (problem.path_text, problem.expected) == ("it.type", "one of cat, dog")
+    assert named(holder(cat | dog), {"it": {"type": "cat"}}) == [("it.lives", "")]
+
+
+def test_classes_without_a_usable_tag():
+    """When tags overlap, or one branch is a map, the first branch that accepts the object should be used."""
+    first, second = pet(Literal["a", "b"]), pet(Literal["b"])
+    assert read(holder(first | second), {"it": {"type": "b"}}).it == first(type="b")
+    assert read(holder(second | dict[str, str]), {"it": {"type": "c"}}).it == {"type": "c"}
+
+
+def test_single_class_with_an_optional_tag():
+    """When a union has only one class, its Literal attribute should keep its default."""
+    cat = make("attrs", type=(Literal["cat"], "cat"))
+    assert read(holder(cat | int), {"it": {}}).it == cat()
+
+
+# ---------------------------------------------------------------------- attrs converters
+
+
+@pytest.mark.parametrize(
+    ("hint", "converter", "value", "expected"),
+    [
+        (IPv4Address, IPv4Address, "10.0.0.1", IPv4Address("10.0.0.1")),
+        (bytes, base64.b64decode, "YWJjZA==", b"abcd"),
+        (list[bytes], lambda all_: [*map(base64.b64decode, all_)], ["YWJjZA=="], [b"abcd"]),
+        (
+            dict[str, bytes],
+            lambda it: {k: base64.b64decode(v) for k, v in it.items()},
+            {"a": "YWJjZA=="},
+            {"a": b"abcd"},
+        ),
+        (dict[str, bytes], lambda it: it, {"a": "YWJjZA=="}, {"a": b"abcd"}),
+        (Duration, lambda it: str(it).encode(), "60s", b"1m0s"),
+        (int, int, "5", 5),
+        (int, round, 5.0, 5),
+        (Literal["a"], lambda it: it.lower(), "A", "a"),
+        (list[str], lambda it: [it] if isinstance(it, str) else it, "a", ["a"]),
+        (list[str], lambda it: it.split(","), "a,b", ["a", "b"]),
+        (dict[str, str], lambda it: {k: str(v) for k, v in it.items()}, {"a": 1}, {"a": "1"}),
+        (tuple[Duration, ...], tuple, ["1s"], (timedelta(seconds=1),)),
+        (tuple[int, ...], lambda it: (*it,), None, ()),
+        (Any, lambda it: [it], None, [None]),
+        (IPv4Address | None, lambda it: it and IPv4Address(it), None, None),
+        (int, attrs.Converter(lambda it, _: it + 1, takes_self=True), 1, 2),
+    ],
+)
+def test_input_of_a_converter(hint, converter, value, expected):
+    """When a converter has no type hints, it should get whichever of the typed value and the JSON value it can use."""
+    assert read(converted(hint, converter), {"it": value}).it == expected
+
+
+@pytest.mark.parametrize(
+    ("hint", "converter", "value"),
+    [
+        (int, lambda it: it, "5"),
+        (dict[str, int], lambda it: {**it}, {"a": "5"}),
+        (dict[str, int], dict, [["a", 5]]),
+        (int, attrs.Converter(lambda it, _: int(it), takes_field=True), "5"),
+        (int, lambda it: it + 1, None),
+        (IPv4Address, IPv4Address, "a"),
+    ],
+)
+def test_converter_that_repairs_nothing(hint, converter, value):
+    """When a converter only passes an invalid value on, or cannot be tried, the field should be invalid."""
+    (problem,) = problems(converted(hint, converter), {"it": value})
+    assert problem.path[0] == "it"
+
+
+def test_converter_is_not_tried_without_its_instance():
+    """When a converter takes the instance, it should run once per instance and never with a single argument."""
+    calls = []
+    model = converted(int, attrs.Converter(lambda *arguments: calls.append(len(arguments)), takes_self=True))
+    read(model, {"it": 1})
+    assert calls == [2, 2]
+
+
+def test_converter_that_accepts_strings_and_bytes():
+    """When a converter to bytes also takes a string, it should get the string; for other attributes its hint applies."""
+
+    def decode(data: str | bytes) -> bytes:
+        return base64.b64decode(data)
+
+    def length(data: str | bytes | int) -> int:
+        return data if isinstance(data, int) else len(data)
+
+    def strip(data: bytes) -> bytes:
+        return data.strip()
+
+    assert read(converted(bytes, decode), {"it": "YWJjZA=="}).it == b"abcd"
+    assert read(converted(bytes, strip), {"it": "YSA="}).it == b"a"
+    assert read(converted(int, length), {"it": 5}).it == 5
+
+
+def test_attrs_type_argument():
+    """When attrs is given `type=` instead of an annotation, that type should apply; without either, any value."""
+    model = attrs.make_class("Spec", {"size": attrs.field(type=int), "free": attrs.field()})
+    assert named(model, {"size": "1", "free": "1"}) == [("size", '"1"')]
+
+
+def test_dataclass_fields():
+    """When a dataclass has a computed field, a factory and a pydantic Field, each should be required only if it is."""
+    pydantic = pytest.importorskip("pydantic")
+
+    @pydantic.dataclasses.dataclass(kw_only=True)
+    class Spec:
+        computed: int = dataclasses.field(init=False, default=1)
+        zones: list[str] = dataclasses.field(default_factory=list)
+        max_size: int = pydantic.Field(ge=0)
+        min_size: int = pydantic.Field(0, ge=0)
+
+    assert named(Spec, {"computed": "ignored"}) == [("maxSize", "")]
+
+
+# ---------------------------------------------------------------------- keys
+
+
+def test_null_under_one_of_two_spellings():
+    """When an object has two spellings of a key and one is null, the value should be read."""
+    model = make("attrs", node_name=(str, "default"))
+    assert read(model, {"nodeName": None, "node_name": "a"}).node_name == "a"
+    assert read(model, {"nodeName": None, "node_name": None}).node_name == "default"
+
+
+def test_two_attributes_that_accept_one_key():
+    """When two attributes accept the same spelling, reading it should not break the reader for later objects."""
+    reader = Reader(make("attrs", pod_ip=(str, ""), podip=(str, "")), THINGS)
+    reader.read(thing({"podIP": "a"}))
+    assert reader.read(thing({"podIp": "b"})).pod_ip == "b"
+
+
+def test_type_meta_is_added_only_where_declared():
+    """When a model does not declare `kind`, or is a client's class, `kind` should not be added to a list item."""
+    pydantic = pytest.importorskip("pydantic")
+    pods = Resource.parse("pods.v1")
+    keeping = pydantic.create_model("Keeping", __config__={"extra": "allow"})
+    assert Reader(keeping, pods).read(thing({"spec": 1})).model_extra == {"spec": 1}
+    assert Reader(Generated, pods).read(thing({"spec": None})).kind is None
+
+
+class Generated:
+    """Looks like a class of a Kubernetes client, with each notation that those use."""
+
+    openapi_types: typing.ClassVar = {"kind": "Optional[str]", "sizes": "dict(str, int)", "parts": "List[Generated]"}
+    attribute_map: typing.ClassVar = {"kind": "kind", "sizes": "sizes", "parts": "parts"}
+
+    def __init__(self, kind=None, sizes=None, parts=None, local_vars_configuration=None) -> None:
+        self.kind, self.sizes, self.parts = kind, sizes, parts
+
+
+def test_notations_of_generated_classes(monkeypatch):
+    """When a client's class describes its types as strings, they should be checked, and an unknown one be named."""
+    value = {"kind": 1, "sizes": {"a": "1"}, "parts": [{"kind": "a", "Kind": 1, "sizes": []}]}
+    assert [path for path, _ in named(Generated, value)] == ["kind", "sizes.a", "parts[0].sizes"]
+    monkeypatch.setitem(sys.modules, "client", types.ModuleType("client"))
+    broken = type("Broken", (Generated,), {"openapi_types": {"kind": "Gone"}, "__module__": "client"})
+    with pytest.raises(TypeError, match=r"Broken\.kind cannot be resolved: client has no Gone"):
+        Reader(broken, THINGS)
+
+
+@each_library
+def test_metadata_only(library):
+    """When an informer has only metadata, a model should get the real kind, and may not require other fields."""
+    model = make(library, kind=(str, REQUIRED), metadata=(Metadata, REQUIRED), spec=(dict | None, None))
+    partial = KubeObject(b'{"kind":"PartialObjectMetadata","metadata":{}}', "a", "shop")
+    assert Reader(model, THINGS, metadata_only=True).read(partial).kind == "Thing"
+    with pytest.raises(ValueError, match="Thing needs it, and with metadata_only=True"):
+        Reader(holder(Quantity, library), THINGS, metadata_only=True)

@@ -1,0 +1,276 @@
+"""Go's rules around pydantic's less common features, and which dataclasses pydantic reads itself."""
+
+import dataclasses
+import enum
+from datetime import timedelta
+from typing import Annotated, Any, Literal, NamedTuple
+
+import pytest
+
+from informer import Duration, Metadata
+from informer.models.reader import Reader
+from tests.models.reading import REQUIRED, THINGS, make, named, problems, read
+
+pydantic = pytest.importorskip("pydantic")
+
+
+def model(hint: Any, default: Any = ..., **config: Any) -> type:
+    return pydantic.create_model("Thing", __config__=config, it=(hint, default))
+
+
+def dataclass(**fields: Any) -> type:
+    hints = {name: field[0] if isinstance(field, tuple) else field for name, field in fields.items()}
+    defaults = {name: field[1] for name, field in fields.items() if isinstance(field, tuple)}
+    return pydantic.dataclasses.dataclass(type("Spec", (), {"__annotations__": hints, **defaults}))
+
+
+class Cat(pydantic.BaseModel):
+    type: Literal["cat"]
+    lives: int = 9
+
+
+class Dog(pydantic.BaseModel):
+    type: Literal["dog"]
+    owner: str | None
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+
+
+class Point(NamedTuple):
+    x: int
+
+
+Pet = Annotated[Cat | Dog, pydantic.Field(discriminator="type")]
+seen = pydantic.AfterValidator(lambda value: f"seen {value}")
+
+# ---------------------------------------------------------------------- null
+
+
+@pytest.mark.parametrize(
+    ("hint", "default", "value", "expected"),
+    [
+        (int | None, ..., {}, None),
+        (int | None, 4, {"it": None}, 4),
+        (Annotated[int | None, seen], None, {"it": None}, None),
+        (list[int] | None, ..., {"it": None}, None),
+        (list[int | None], ..., {"it": [None]}, [None]),
+        (dict[str, int], ..., {"it": {"a": None}}, {}),
+        (dict[str, int | None], ..., {"it": {"a": None}}, {"a": None}),
+        (tuple[int | None, int], ..., {"it": [None, 1]}, (None, 1)),
+        (Cat | list[Cat], ..., {"it": {"type": "cat", "lives": None}}, Cat(type="cat")),
+        (Cat | list[Cat], ..., {"it": [{"type": "cat", "lives": None}]}, [Cat(type="cat")]),
+        (pydantic.Json[int | None], 4, {"it": "null"}, None),
+        (None, ..., {}, None),
+    ],
+)
+def test_null_and_absent(hint, default, value, expected):
+    """When a field is null or absent, it should get its default, or None if it has none and allows None."""
+    assert read(model(hint, default), value).it == expected
+
+
+def test_null_for_a_root_model():
+    """When a required RootModel of a list is null, it should be empty, also inside a class of another library."""
+    items = pydantic.RootModel[list[int]]
+    assert read(make("attrs", it=(items, REQUIRED)), {"it": None}).it == items([])
+
+
+@pytest.mark.parametrize(("hint", "value"), [(int, None), (Cat, None), (pydantic.Json[int | None], None)])
+def test_null_for_a_required_field(hint, value):
+    """When a required field is null, the problem should say that it is missing."""
+    (problem,) = problems(model(hint), {"it": value})
+    assert (problem.path_text, problem.value, problem.reason) == ("it", "null", "required and missing")
+
+
+def test_null_for_a_list_item():
+    """When a list item is null, the problem should have pydantic's reason, because the item is not missing."""
+    (problem,) = problems(model(list[int]), {"it": [None]})
+    assert problem.reason == "Input should be a valid integer"
+
+
+def test_no_null_is_added_where_it_could_do_harm():
+    """When a field has several aliases, or its class is one of a union, no null should be added in its place."""
+    choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
+    assert read(model(int | None, choices), {"new": 1}).it == 1
+    assert read(model(Dog | dict[str, str]), {"it": {"type": "dog"}}).it == {"type": "dog"}
+
+
+def test_alias_path_into_other_data():
+    """When an AliasPath leads to a string, the values beside it should be left alone, and its parent may be absent."""
+    field = pydantic.Field("default", validation_alias=pydantic.AliasPath("spec", "name"))
+    assert read(model(str, field), {"spec": {"name": "a", "size": None}}).it == "a"
+    assert read(model(str, field), {"spec": None}).it == "default"
+    required = pydantic.Field(validation_alias=pydantic.AliasPath("spec", "name"))
+    assert problems(model(str | None, required), {})[0].value == ""
+
+
+def test_key_that_msgspec_cannot_name():
+    """When an alias has a quote, the model should still be read, by the same rules."""
+    quoted = model(int, pydantic.Field(4, alias='a"b'))
+    assert (read(quoted, {'a"b': 1}).it, read(quoted, {'a"b': None}).it) == (1, 4)
+
+
+def test_alias_that_is_turned_off():
+    """When a class validates by name only, null under the attribute's name should count as absent."""
+    by_name = model(int, pydantic.Field(4, alias="other"), validate_by_alias=False, validate_by_name=True)
+    assert read(by_name, {"it": None}).it == 4
+
+
+def test_unknown_fields_in_one_of_two_classes():
+    """When one class forbids an unknown key and another keeps it, only the first should lose it."""
+    empty = pydantic.create_model("Empty", __config__={"extra": "forbid"})
+    found = read(model(empty, extra="allow"), {"it": {"new": 1}, "new": 2})
+    assert found.model_extra == {"new": 2}
+
+
+# ---------------------------------------------------------------------- coercion
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Level, "1"),
+        (Point, ["1"]),
+        (tuple[int, ...], ["1"]),
+        (int | Duration, "1"),
+        (Annotated[int, seen], "1"),
+        (Annotated[int, pydantic.Tag("number")] | Annotated[bool, pydantic.Tag("flag")], "1"),
+        (int | bool, 1.0),
+    ],
+)
+def test_no_coercion(hint, value):
+    """When pydantic would coerce a value although the class does not ask for it, the field should be invalid."""
+    assert {problem.path[0] for problem in problems(model(hint), {"it": value})} == {"it"}
+
+
+def test_coercion_of_what_a_validator_made():
+    """When a validator of the class replaces a value, pydantic may coerce the replacement."""
+
+    class Spec(pydantic.BaseModel):
+        size: int
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def _strip_unit(cls, value: Any) -> Any:
+            return {"size": value["size"].removesuffix("x")}
+
+    assert read(Spec, {"size": "5x"}).size == 5
+
+
+def test_recursive_alias():
+    """When an alias is one of its own branches or items, it should be read without endless recursion."""
+    alias = pytest.importorskip("typing_extensions").TypeAliasType
+    globals()["Nested"] = alias("Nested", "int | list[Nested]")
+    assert read(model(globals()["Nested"]), {"it": [1, [2]]}).it == [1, [2]]
+
+
+# ---------------------------------------------------------------------- locating errors
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "expected"),
+    [
+        (Pet, {"type": "cat", "lives": "a"}, [("it.lives", '"a"')]),
+        (Pet, {"type": "cow"}, [("it", '{"type": "cow"}')]),
+        (int | Cat, {"type": "cat", "lives": "a"}, [("it.lives", '"a"')]),
+        (int | Cat, {"lives": "a"}, [("it.type", ""), ("it.lives", '"a"')]),
+        (tuple[int, int], [1], [("it", "[1]")]),
+        (Annotated[Cat, pydantic.BeforeValidator(lambda name: {"type": name})], "cow", [("it", '"cow"')]),
+    ],
+)
+def test_path_of_an_error(hint, value, expected):
+    """When pydantic's location has branch names or steps that the object lacks, the path should be a real one."""
+    assert named(model(hint), {"it": value}) == expected
+
+
+@pytest.mark.parametrize("error", [ValueError("no"), KeyError("bug")])
+def test_error_of_a_whole_class(error):
+    """When a validator rejects a whole class, a nested object should be quoted, but not the root object."""
+
+    class Spec(pydantic.BaseModel):
+        @pydantic.model_validator(mode="after")
+        def _never(self) -> Any:
+            raise error
+
+    assert named(Spec, {"a": 1}) == [("", "")]
+    assert named(make("attrs", it=(Spec, REQUIRED)), {"it": {"a": 1}}) == [("it", '{"a": 1}')]
+
+
+def test_override_of_model_validate_json():
+    """When a model overrides `model_validate_json`, the override should be used."""
+
+    class Spec(pydantic.BaseModel):
+        size: int = 0
+
+        @classmethod
+        def model_validate_json(cls, *_: Any, **__: Any) -> Any:
+            return cls(size=7)
+
+    assert read(Spec, {}).size == 7
+
+
+def test_timedelta_warnings(caplog):
+    """When pydantic parses a timedelta, also in a list, there should be a warning, unless a validator converts it."""
+    Reader(model(Annotated[timedelta, pydantic.BeforeValidator(Duration.parse)]), THINGS)
+    assert caplog.text == ""
+    Reader(model(list[timedelta]), THINGS)
+    assert "Thing.it is a timedelta" in caplog.text
+
+
+def test_our_types_in_python_mode():
+    """When pydantic validates or dumps Python values, our types should stay what they are."""
+    metadata = Metadata(name="a")
+    assert model(Metadata)(it=metadata).it is metadata
+    assert model(Duration)(it="1m").model_dump() == {"it": timedelta(minutes=1)}
+
+
+# ---------------------------------------------------------------------- who reads a pydantic dataclass
+
+from_text = pydantic.BeforeValidator(lambda text: int(str(text).removesuffix("x")))
+
+
+@dataclasses.dataclass
+class Plain:
+    node_name: str = ""
+
+
+@pytest.mark.parametrize(
+    ("fields", "by_pydantic"),
+    [
+        ({"it": (int, 0)}, False),
+        ({"it": (Duration, Duration())}, False),
+        ({"it": (int | str, 0)}, False),
+        ({"it": (Cat | None, None)}, False),
+        ({"it": (int, pydantic.Field(0, serialization_alias="other"))}, True),
+        ({"it": (int, pydantic.Field(0, validation_alias="other"))}, True),
+        ({"it": (Annotated[int, seen], 0)}, True),
+        ({"it": (Annotated[int, pydantic.Field(strict=False)], 0)}, True),
+        ({"it": (list[Annotated[int, from_text]] | None, None)}, True),
+        ({"it": (Cat | Dog | None, None)}, True),
+        ({"it": (Pet | None, None)}, True),
+        ({"it": (Annotated[int, seen], 0), "node_name": (str, "")}, False),
+        ({"it": (Annotated[int, seen], 0), "plain": (Plain | None, None)}, False),
+        ({"it": (Annotated[int, seen], 0), "model": (make("pydantic", node_name=(str, "")) | None, None)}, True),
+        ({"it": (Annotated[int, seen], 0), "wait": (timedelta | None, None)}, False),
+    ],
+)
+def test_who_reads_a_dataclass(fields, by_pydantic):
+    """When a pydantic dataclass relies on pydantic's features and not on ours, pydantic's exact keys should apply."""
+    found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
+    assert found.name == ("" if by_pydantic else "found")
+
+
+def test_dataclass_with_a_validator_of_its_input():
+    """When a pydantic dataclass has a model validator in mode "before", it should get the JSON object."""
+
+    @pydantic.dataclasses.dataclass
+    class Spec:
+        size: int
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def _renamed(cls, value: Any) -> Any:
+            return {"size": value["old"]}
+
+    assert read(Spec, {"old": 1}).size == 1

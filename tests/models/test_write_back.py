@@ -1,0 +1,394 @@
+"""What is stored when an instance is written back: the rules for null, defaults, formats and list items."""
+
+import dataclasses
+import json
+from datetime import UTC, datetime, timedelta
+from typing import Annotated, Any
+
+import attrs
+import msgspec
+import pytest
+
+from informer import Duration, Metadata
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, writes
+from tests.models.reading import REQUIRED, each_library, make
+from tests.models.writing import reconciled, written_back, written_spec
+
+pydantic = pytest.importorskip("pydantic")
+each_call = pytest.mark.parametrize("call", ["patch", "apply"])
+
+
+def setting(**values: Any) -> Any:
+    return lambda spec: [setattr(spec, name, value) for name, value in values.items()]
+
+
+def with_spec(spec: type, **more: Any) -> type:
+    return make("attrs", spec=(spec, REQUIRED), **more)
+
+
+async def patched_without_a_model(server, spec: Any, stored: Any = None) -> Any:
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": stored or {}})
+    await once(server, written_spec(spec))
+    return server.objects(WEBSITES)[0]["spec"]
+
+
+# ---------------------------------------------------------------------- null and defaults
+
+
+@each_library
+@each_call
+async def test_defaults_and_nulls_in_an_item(server, library, call):
+    """When one field of an item changes, its explicit null should stay, and no default or None should be added."""
+    item = make(library, a=(int | None, None), b=(int | None, None), c=(int, 3), d=(int | None, 4), size=(int, 0))
+    spec = make(library, paused=(bool, False), items=(list[item], REQUIRED))
+    stored = {"items": [{"a": None, "d": None, "size": 1}]}
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "size", 2), call)
+    assert found == {"items": [{"a": None, "d": None, "size": 2}]}
+
+
+@each_library
+async def test_none_in_an_item(server, library):
+    """When an item's field is set to its default None, the stored item should lose the field, unless pydantic knows it is set."""
+    item = make(library, name=(str, ""), size=(int | None, None))
+    spec = make(library, items=(list[item], REQUIRED))
+    stored = {"items": [{"name": "a", "size": 1}]}
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "size", None))
+    assert found == {"items": [{"name": "a", "size": None} if library == "pydantic" else {"name": "a"}]}
+
+
+@pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
+async def test_none_in_an_item_that_no_model_reads(server, library, stored):
+    """When no model reads an item's class, its None should be sent, unless pydantic knows that it is unset."""
+    item = make(library, size=(int | None, None))
+    assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
+
+
+@pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
+async def test_default_in_a_status(server, library):
+    """When the object lacks a defaulted field, a patch should add it to the status, but not to the spec."""
+    part = make(library, size=(int, 0), ready=(bool, False))
+    model = make(library, spec=(part, REQUIRED), status=(part | None, None))
+
+    async def act(_, context):
+        await context.patch({"spec": part(size=2)})
+        await context.patch_status(part(size=2))
+
+    found = await reconciled(server, model, {"size": 1}, act, status={"size": 1})
+    assert (found["spec"], found["status"]) == ({"size": 2}, {"size": 2, "ready": False})
+
+
+async def test_default_that_is_set_on_purpose(server):
+    """When a pydantic field that the object lacks is assigned its default, it should be written, but not a None."""
+    inner = make("pydantic", size=(int, 3), zone=(str | None, None))
+    spec = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
+
+    async def act(site, context):
+        site.spec.other.zone = None
+        await context.patch({"spec": site.spec})
+        assert writes(server) == []
+        site.spec.inner.size = 3
+        await context.patch({"spec": site.spec})
+
+    found = await reconciled(server, with_spec(spec), {"inner": {}, "other": {}}, act)
+    assert found["spec"] == {"inner": {"size": 3}, "other": {}}
+
+
+async def test_unset_default_for_an_unknown_object(server):
+    """When the patched object is in no cache, unset pydantic defaults should not overwrite what it may have."""
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "kept"}})
+    data = make("pydantic", a=(str, "default"), b=(str, ""))
+    body = {"data": data(b="new")}
+    await reconciled(server, with_spec(dict), {}, lambda _, context: context.patch_object(CONFIG_MAPS, "c", body))
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "kept", "b": "new"}
+
+
+@pytest.mark.parametrize("library", ["attrs", "dataclass"])
+async def test_none_in_a_template(server, library):
+    """When a nested instance has its own `metadata`, a None beside it should remove the field like any other None."""
+    spec = make(library, metadata=(dict | None, None), size=(int | None, None))
+    found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
+    assert found["spec"] == {}
+
+
+@attrs.define
+class AttrsMeta:
+    finalizers: list[str] = attrs.field(default=(), converter=list)
+    labels: dict[str, str] | None = attrs.Factory(dict)
+    annotations: dict[str, str] = attrs.Factory(dict)
+
+
+@dataclasses.dataclass
+class DataclassMeta:
+    finalizers: list[str] = dataclasses.field(default_factory=list)
+    labels: dict[str, str] | None = dataclasses.field(default_factory=dict)
+    annotations: dict[str, str] = dataclasses.field(default_factory=dict)
+
+
+class StructMeta(msgspec.Struct):
+    finalizers: list[str] = []
+    labels: dict[str, str] | None = {}
+    annotations: dict[str, str] = {}
+
+
+@pydantic.dataclasses.dataclass
+class FieldMeta:
+    finalizers: list[str] | None = pydantic.Field(None)
+    labels: dict[str, str] | None = pydantic.Field(default_factory=dict)
+    annotations: dict[str, str] = pydantic.Field(default_factory=dict)
+
+
+@pydantic.dataclasses.dataclass
+class AliasMeta:
+    finalizers: list[str] = pydantic.Field(default_factory=list, alias="finalizers")
+    labels: dict[str, str] | None = pydantic.Field(default_factory=dict)
+    annotations: dict[str, str] = pydantic.Field(default_factory=dict)
+
+
+@pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
+async def test_factories_in_new_metadata(server, meta):
+    """When new metadata is patched, an empty default should remove nothing, but a None in place of one should."""
+
+    async def act(_, context):
+        await context.patch({"metadata": {"finalizers": ["a.test/f"], "labels": {"a": "b"}}})
+        await context.patch({"metadata": meta(labels=None, annotations={"c": "d"})})
+
+    found = (await reconciled(server, with_spec(dict), {}, act))["metadata"]
+    assert (found["finalizers"], found.get("labels"), found["annotations"]) == (["a.test/f"], None, {"c": "d"})
+
+
+async def test_other_class_of_a_union(server):
+    """When a field gets an instance of another class, a value that both classes have by default should be written."""
+    git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
+    spec = make("attrs", source=(git | bucket, REQUIRED))
+    found = await written_back(server, spec, {"source": {"url": "u"}}, setting(source=bucket(bucket="b")))
+    assert found["source"] == {"url": "u", "bucket": "b", "depth": 1}
+
+
+@each_library
+async def test_value_where_the_object_has_none(server, library):
+    """When the object lacks a list or an object that the model defaults, a new value should simply be written."""
+    inner = make(library, size=(int, 1))
+    spec = make(library, sizes=(tuple[int, ...], (1,)), inner=(inner | None, None))
+    found = await written_back(server, spec, {}, setting(sizes=(1, 2), inner=inner(size=2)))
+    assert found == {"sizes": [1, 2], "inner": {"size": 2}}
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
+)
+async def test_time_that_is_no_micro_time(server, stored, expected):
+    """When the stored time has no microseconds, or the new value is no time, nothing should be padded."""
+    spec = make("attrs", at=(datetime | None, None))
+    new = datetime(2031, 1, 1, tzinfo=UTC) if expected else None
+    assert (await written_back(server, spec, {"at": stored}, setting(at=new))).get("at") == expected
+
+
+async def test_time_in_a_plain_dict(server):
+    """When a plain dict is patched beside an instance, its strings should be sent exactly as they are."""
+    body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
+    model = with_spec(dict, metadata=(Metadata, REQUIRED))
+    found = await reconciled(server, model, {"at": "2030-01-02T03:04:05.000001Z"}, lambda _, c: c.patch(body))
+    assert found["spec"] == body["spec"]
+
+
+async def test_key_that_is_stored_as_null(server):
+    """When an item has null under the usual key, a new value should go there, whatever other items call the field."""
+    item = make("attrs", name=(str, ""), pod_ip=(str | None, None))
+    stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": None}]}
+    spec = make("attrs", items=(list[item], REQUIRED))
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[1], "pod_ip", "2"))
+    assert found["items"] == [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]
+
+
+# ---------------------------------------------------------------------- pairing list items
+
+Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "notes"),
+    [
+        ([(1, 1), (2, 2)], [(2, 9), (1, 9)], [1, 0]),  # by the most equal values
+        ([(1,), (2,)], [(8,), (9,)], [0, 1]),  # by index, if nothing else is known
+        ([(1,), (2,)], [(9,)], [None]),  # but not if the length has changed
+        ([(1, 1), (1, 2), (3, 3)], [(1, 9)], [None]),  # two old items are equally similar
+        ([(1, 1, 1), (5, 5, 5), (6, 6, 6)], [(1, 8, 8), (1, 1, 9)], [None, 0]),  # an old item is continued only once
+        ([(1, 1, 1), (1, 5, 5), (6, 6, 6)], [(1, 1, 9)], [0]),  # and a new item continues only the best
+        ([(1, 1), (1, 2), (7, 7)], [(1, 1, 9), (1, 9)], [0, 1]),  # a taken item causes no tie
+        ([(1,), (1,)], [(1,), (1,), (1,)], [0, 1, None]),  # equal items, in order
+        ([(1,), (1,)], [(2,), (1,)], [0, 1]),  # an equal item at the same index comes first
+        ([({"x": 1}, 1), ([2], 2)], [([2], 9), ({"x": 1}, 9)], [1, 0]),  # nested values count
+        ([(None, 1), (5, 2), (6, 3)], [(None, 9)], [None]),  # but two nulls do not
+        ([(True,), (1,)], [(1,), (True,)], [1, 0]),  # true is not 1
+    ],
+)
+async def test_which_item_is_continued(server, old, new, notes):
+    """When list items have no identifying key, each should keep the undeclared field of the old item that it resembles."""
+    stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
+    items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
+    found = await written_back(
+        server, make("attrs", items=(list[Rule], REQUIRED)), {"items": stored}, setting(items=items)
+    )
+    assert [item.get("note") for item in found["items"]] == notes
+
+
+async def test_lists_of_mixed_items(server):
+    """When a list has objects, lists and scalars, a nested list should continue the list at its index."""
+    spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
+    stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
+    items = [[Rule(a=9)], [Rule(a=2)], Rule(a=3), 6]
+    found = await written_back(server, spec, stored, setting(items=items))
+    assert found["items"] == [[{"a": 9, "note": 0}], [{"a": 2}], {"a": 3}, 6]
+
+
+def converting(hint: Any, converter: Any) -> type:
+    return attrs.define(
+        type("Spec", (), {"__annotations__": {"items": hint}, "items": attrs.field(converter=converter)})
+    )
+
+
+async def test_list_that_the_class_filters(server):
+    """When a converter drops and adds items, the remaining ones should keep their undeclared fields."""
+    spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
+    stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "b", 9))
+    assert found["items"] == [{"a": 3, "b": 9, "note": 3}, {"a": 0}]
+
+
+async def test_items_whose_values_are_all_reformatted(server):
+    """When the model reformats every value, including the name, the items should still be paired by their order."""
+    item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
+    stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
+    spec = make("attrs", items=(list[item], REQUIRED))
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[0], "size", 2))
+    assert found["items"] == [{"name": "60s", "note": 0, "size": 2}, {"name": "120s", "note": 1}]
+
+
+async def test_scalars_that_the_class_sorts(server):
+    """When a class sorts and reformats scalars, no value should be replaced by the stored value at its index."""
+    spec = converting(list[Duration], sorted)
+    found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
+    assert found["items"] == ["1m0s"]
+
+
+async def test_fields_lost_with_a_replaced_item(server, caplog):
+    """When an item is replaced, the warning should name nested undeclared fields, but removing one should be silent."""
+    inner = make("attrs", size=(int, 0))
+    item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
+    spec = make("attrs", items=(list[item], REQUIRED))
+    old = {"inner": {"note": 1}, "free": {"a": 1}}
+
+    async def act(site, context):
+        await context.patch({"spec": spec(items=site.spec.items[:1])})
+        assert "replaces an item" not in caplog.text
+        await context.patch({"spec": spec(items=[item(name="c")])})
+
+    await reconciled(server, with_spec(spec), {"items": [old | {"name": "a"}, old | {"name": "b"}]}, act)
+    assert "spec.items replaces an item that has inner.note, which" in caplog.text
+
+
+async def test_spelling_from_the_reconciled_object(server):
+    """When only an item of the reconciled object shows a key's spelling, a new item should get it, wherever that is."""
+    item = make("attrs", pod_ip=(str, ""), label=(str, ""))
+    spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
+    stored = {"byZone": {"a": [{"podIP": "1"}]}}
+    found = await written_back(server, spec, stored, lambda spec: spec.by_zone.update(b=[item(pod_ip="2")]))
+    assert found["byZone"]["b"] == [{"podIP": "2", "label": ""}]
+
+
+# ---------------------------------------------------------------------- pydantic's JSON
+
+
+@each_call
+async def test_pydantic_writes_to_the_alias_that_was_read(server, call):
+    """When a field was read from its second alias, a change should be written there, after a field that is left out."""
+
+    class Spec(pydantic.BaseModel):
+        hidden: int = pydantic.Field(0, exclude=True)
+        size: int = pydantic.Field(validation_alias=pydantic.AliasChoices("new", pydantic.AliasPath("a", "b"), "old"))
+
+    assert await written_back(server, Spec, {"a": {}, "old": 1}, setting(size=2), call) == {"a": {}, "old": 2}
+
+
+async def test_pydantic_aliases_for_writing(server):
+    """When a field has a serialization alias or an AliasPath, it should be written only where that makes sense."""
+
+    class Spec(pydantic.BaseModel):
+        renamed: int = pydantic.Field(1, serialization_alias="other")
+        nested: int | None = pydantic.Field(None, validation_alias=pydantic.AliasPath("a", "b"))
+        first: int = pydantic.Field(1, validation_alias=pydantic.AliasPath("all", 0))
+        deep: int = pydantic.Field(3, validation_alias=pydantic.AliasPath("x", "renamed"))
+
+    spec = Spec.model_construct(renamed=2, nested=None, first=5)
+    assert await patched_without_a_model(server, spec) == {"other": 2, "first": 5, "x": {"renamed": 3}}
+
+
+async def test_unset_fields_of_nested_pydantic_instances(server):
+    """When instances are in a map, under `Any`, or have a factory, their unset defaults should not be written."""
+
+    class Inner(pydantic.BaseModel):
+        size: int = 0
+        zones: list[str] = pydantic.Field(default_factory=list)
+        name: str = ""
+
+    class Spec(pydantic.BaseModel):
+        by_name: dict[str, Inner]
+        free: Any
+
+    old = {"size": 1, "zones": ["a"]}
+    spec = Spec(by_name={"a": Inner(name="n")}, free=Inner(name="n"))
+    found = await patched_without_a_model(server, spec, {"by_name": {"a": old}, "free": old})
+    assert found == {"by_name": {"a": old | {"name": "n"}}, "free": old | {"name": "n"}}
+
+
+def serialized(hint: Any, function: Any) -> Any:
+    return Annotated[hint, pydantic.PlainSerializer(function, when_used="json")]
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "stored", "warning"),
+    [
+        (timedelta, timedelta(minutes=1), "PT1M", "a timedelta"),
+        (timedelta, Duration(minutes=1), "1m0s", None),
+        (serialized(timedelta, lambda _: "soon"), timedelta(), "soon", None),
+        (datetime, datetime(2030, 1, 1), "2030-01-01T00:00:00", "without a time zone"),  # noqa: DTZ001
+        (serialized(datetime, datetime.isoformat), datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00+00:00", None),
+        (serialized(datetime, lambda _: "then"), datetime(2030, 1, 1), "then", None),  # noqa: DTZ001
+        (set[int | str], {"b", 1, "a"}, ["a", "b", 1], None),
+        (serialized(list[int], lambda _: [7]), [1, 2], [7], None),
+        (pydantic.Json[list[int]], "[1]", "[1]", None),
+        (list[pydantic.SecretStr], ["a"], ["a"], None),
+        (serialized(pydantic.SecretStr, lambda _: "hash"), "a", "hash", None),
+        (tuple[str, pydantic.SecretStr], ("**********", "a"), ["**********", "a"], None),
+    ],
+)
+async def test_formats_of_pydantic(server, caplog, hint, value, stored, warning):
+    """When pydantic formats a value, that should be stored, with a warning only if Go could not parse it."""
+    spec = pydantic.create_model("Spec", it=(hint, ...), mask=(str, ...))(it=value, mask="**********")
+    assert (await patched_without_a_model(server, spec))["it"] == stored
+    assert [warning in record.getMessage() for record in caplog.records if record.levelname == "WARNING"] == [
+        True
+    ] * bool(warning)
+
+
+async def test_bytes_of_a_pydantic_model(server):
+    """When a model reads `bytes` as the stored string, a changed value should be written as that string."""
+    spec = make("pydantic", data=(bytes, REQUIRED))
+    assert await written_back(server, spec, {"data": "YQ=="}, setting(data=b"Yg==")) == {"data": "Yg=="}
+
+
+async def test_override_of_model_dump(server):
+    """When a model overrides `model_dump`, that should decide what is written, and its errors should be raised."""
+
+    class Spec(pydantic.BaseModel):
+        size: int
+
+        def model_dump(self, **options: Any) -> Any:
+            if self.size < 0 and options.get("mode") == "json":
+                raise ValueError("negative")
+            return {"size": json.dumps(self.size)}
+
+    assert await patched_without_a_model(server, Spec(size=1)) == {"size": "1"}
+    with pytest.raises(ValueError, match="negative"):
+        await once(server, written_spec(Spec(size=-1)))
