@@ -1,7 +1,9 @@
-"""Kubernetes informers for asyncio that survive objects they cannot read.
+"""Kubernetes informers for asyncio that keep working when some objects are invalid.
 
-Bytes come in, each object is checked on its own, good ones reach a cache and its handlers, bad ones reach a quarantine that
-says so until they are fixed. Everything public stands in `__all__`; `informer.testing` is for tests of what is built on it.
+Each object from the API server is validated separately. Valid objects reach the cache and its handlers. Invalid
+objects are quarantined, and are reported in the log until they are fixed. Start with `InformerFactory`.
+
+The public names are those in `__all__`. Use `informer.testing` to test programs that are built on this package.
 """
 
 from __future__ import annotations

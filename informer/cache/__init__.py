@@ -1,3 +1,5 @@
-"""From items to the cache and its handlers."""
+"""The reflector that lists and watches a source, the store that it fills, and the listers and handlers that use the
+store.
+"""
 
 from __future__ import annotations

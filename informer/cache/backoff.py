@@ -1,4 +1,4 @@
-"""Decides how long to wait before the next request: a growing delay after failures, and a limiter at all times."""
+"""Paces the reflector's requests: exponential backoff after failures, and a rate limiter that always applies."""
 
 from __future__ import annotations
 
@@ -15,20 +15,23 @@ from informer.core.timers import EARLY
 _log = logging.getLogger("informer.backoff")
 
 RETRY_AFTER_CAP = 300.0
-"""Seconds. A longer Retry-After is cut to this, with a log line: after a day without requests a cache is worthless."""
+"""The longest Retry-After that is honored, in seconds. A longer one is shortened and logged, because the cache would
+otherwise become uselessly stale.
+"""
 
 
 @define
 class RetryDelays:
-    """Delays of 0.8 s doubling to 30 s, each plus a random 0-100 % of itself (client-go's figures).
+    """Exponential backoff from 0.8 s to 30 s, plus 0 to 100 % of jitter (the same values as in client-go).
 
-    One sequence serves LIST, WATCH and streaming lists. It starts again only once the server has proved healthy:
-    client-go 0.36 and later start again in the middle of an outage, which doubles the requests.
+    Lists, watches and streaming lists share one sequence of delays. The sequence is reset only after the server has
+    proved healthy. client-go 0.36 and later reset it in the middle of an outage, which doubles the number of
+    requests.
 
     Attributes:
-        base: the first delay in seconds, before jitter.
-        cap: the longest delay in seconds, before jitter.
-        rng: a float in [0, 1) for the jitter.
+        base: The first delay in seconds, before jitter.
+        cap: The longest delay in seconds, before jitter.
+        rng: Returns a random float in [0, 1) for the jitter.
     """
 
     base: float = 0.8
@@ -39,7 +42,7 @@ class RetryDelays:
     _interrupted: asyncio.Event = field(factory=asyncio.Event, init=False, repr=False, eq=False)
 
     def next(self, retry_after: float | None = None) -> float:
-        """The next delay in seconds; a Retry-After of the server is a floor under it."""
+        """Return the next delay in seconds. The delay is at least the server's `retry_after`, up to `RETRY_AFTER_CAP`."""
         delay = min(self.cap, self.base * 2.0 ** min(self._steps, 32))
         delay += self.rng() * delay
         if retry_after is not None:
@@ -53,11 +56,13 @@ class RetryDelays:
 
     @property
     def healthy_after(self) -> float:
-        """Seconds that a watch must last to prove the server healthy: 10, or the delay before it if that was longer."""
+        """How many seconds a watch must last to prove the server healthy: 10, or the preceding delay if that was
+        longer.
+        """
         return max(10.0, self._last)
 
     def survived(self, seconds: float) -> bool:
-        """Start the sequence again if a watch of that length proves the server healthy; returns True if so."""
+        """Reset the backoff and return True if a watch that lasted `seconds` proves the server healthy."""
         if seconds < self.healthy_after - EARLY:
             return False
         self._steps = 0
@@ -65,7 +70,9 @@ class RetryDelays:
         return True
 
     async def wait(self, seconds: float, *, at_least: float) -> None:
-        """Sleep for so many seconds; `interrupt` shortens them to `at_least`."""
+        """Sleep for `seconds`. A call of `interrupt` ends the sleep early, but not before `at_least` seconds have
+        passed.
+        """
         self._interrupted.clear()
         await asyncio.sleep(at_least)
         with suppress(TimeoutError):
@@ -73,7 +80,9 @@ class RetryDelays:
                 await self._interrupted.wait()
 
     def interrupt(self) -> None:
-        """End `wait`, and start the sequence again: a server that has just started may refuse once more."""
+        """End the current `wait` and reset the backoff, so that the next retry is quick if a restarting server fails
+        once more.
+        """
         self._steps = 0
         self._last = 0.0
         self._interrupted.set()
@@ -81,9 +90,11 @@ class RetryDelays:
 
 @define
 class Limiter:
-    """Lets `burst` requests start at once, and then one every `period` seconds; on top of any backoff.
+    """A token bucket that allows `burst` requests at once and then one every `period` seconds, in addition to any
+    backoff.
 
-    It bounds what an unforeseen loop can do to a server (kubernetes#104171: an answer of 200, empty, at once).
+    It limits the load that an unforeseen retry loop can put on the server. In kubernetes#104171, for example, every
+    watch immediately got an empty 200 response.
     """
 
     burst: int = 5
@@ -91,9 +102,9 @@ class Limiter:
     _ready_at: float | None = field(default=None, init=False)
 
     async def wait(self) -> None:
-        """Return when the next request may start."""
+        """Wait until the next request may start."""
         now = asyncio.get_running_loop().time()
-        # A token bucket: full when `_ready_at` is a whole burst ago, empty when it is now.
+        # The bucket is full if `_ready_at` lies a whole burst in the past, and empty if `_ready_at` is now.
         full = now - self.burst * self.period
         start = full if self._ready_at is None else max(self._ready_at, full)
         self._ready_at = start + self.period

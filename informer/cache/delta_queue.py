@@ -1,4 +1,4 @@
-"""The changes that wait for one handler: in order, counted, and merged by key when there are too many."""
+"""The queue of changes that wait for one handler. If the handler falls too far behind, changes are merged by key."""
 
 from __future__ import annotations
 
@@ -17,30 +17,32 @@ T = TypeVar("T")
 
 
 class DeltaQueue(Generic[T]):
-    """The pending changes of one handler, in order; merged by key once there are more than `max_backlog` (or than what
-    one list, which holds nothing to merge, has brought at once).
+    """The pending changes of one handler, in order.
 
-    Merging keeps what a handler needs to know the newest state: at most one delete of the object it knows, then one
-    add, update or quarantined of the newest one. Objects that were created and deleted while pending are left out. So
-    at most one change remains for each object the handler knows, and one for each that exists. The next merge comes
-    when that has doubled.
+    The changes are merged by key once there are more than `max_backlog`. A single list may exceed that limit,
+    because it contains nothing to merge.
+
+    Merging keeps what the handler needs in order to reach the latest state: per key, at most one delete of the
+    object that the handler knows, followed by one add, update or quarantine of the latest object. An object that was
+    both created and deleted while pending is omitted. The next merge happens when the queue has doubled in length.
 
     Args:
-        max_backlog: how many may be pending before they are merged.
-        on_merged: called with the number of changes that a merge has saved.
+        max_backlog: The number of pending changes above which they are merged.
+        on_merged: Called with the number of changes that a merge has eliminated.
     """
 
     def __init__(self, max_backlog: int, on_merged: Callable[[int], None] = lambda _: None) -> None:
         self._max_backlog = max_backlog
         self._on_merged = on_merged
         self._compact_at = max_backlog
-        # The objects that were there before the handler. Their changes are made one by one, or 100,000 would block the loop.
+        # The objects that were cached before the handler was added. Their Added changes are created lazily, because
+        # creating 100,000 at once would block the event loop.
         self._initial: deque[Item[T]] = deque()
-        # None marks the sync: it follows the last initial change.
+        # A None entry follows the last initial change, and marks the point at which the handler has synced.
         self._queue: deque[Delta[T] | None] = deque()
-        # The keys of withheld objects whose good state the handler was told of.
+        # The keys of the quarantined objects whose earlier valid state this handler has seen.
         self._withheld: set[str] = set()
-        # The consumer's, while it waits. A plain future, since an Event costs twice as much for each change.
+        # The future that the consumer waits on. It is not an asyncio.Event, which would cost twice as much per change.
         self._waiter: asyncio.Future[None] | None = None
         self._closed = False
 
@@ -48,9 +50,9 @@ class DeltaQueue(Generic[T]):
         return len(self._initial) + len(self._queue)
 
     def snapshot(self, *states: State[T], synced: bool = True) -> None:
-        """Begin with the present state: every object as an initial add, then every withheld one.
+        """Fill a new queue with the current state: an initial add for each valid object, then the quarantined objects.
 
-        `synced`: these are all initial objects; if False, a list with the others follows.
+        If `synced` is False, more initial objects will follow in a later `put_list`.
         """
         for state in states:
             self._initial.extend(state.items.values())
@@ -67,10 +69,12 @@ class DeltaQueue(Generic[T]):
 
     def put(self, deltas: Sequence[Delta[T]]) -> None:
         """Append the changes of one event."""
-        # At least twice what the last merge left, so that merges stay cheap; lower again as the handler catches up.
+        # Keep the threshold at twice the length after the last merge, so that merging stays cheap on average. Lower it
+        # again as the handler catches up.
         if self._compact_at > self._max_backlog:
             self._compact_at = min(self._compact_at, max(self._max_backlog, 2 * len(self)))
-        if not self._withheld and len(deltas) == 1 and type(deltas[0].change) is Updated:  # as nearly always
+        # fast path for an ordinary update
+        if not self._withheld and len(deltas) == 1 and type(deltas[0].change) is Updated:
             self._queue.append(deltas[0])
         else:
             self._append(deltas)
@@ -79,16 +83,18 @@ class DeltaQueue(Generic[T]):
         self._wake()
 
     def put_list(self, deltas: ListDeltas[T], *, initial: bool) -> None:
-        """Append the changes of a complete list; `initial`: it was the first."""
+        """Append the changes of a complete list. If `initial` is True, the handler has synced once it has processed
+        them.
+        """
         caught_up, knows_withheld = not len(self), bool(self._withheld)
         for kind, found in deltas.items():
             if knows_withheld or kind in {Removed, Quarantined}:
                 self._append(found)
-            else:  # copies references in one step, however many there are
+            else:  # much faster than `_append` for a large list
                 self._queue.extend(found)
         if initial:
             self._mark_synced()
-        elif caught_up:  # a single list has nothing to merge: at most a delete and one other change of each key
+        elif caught_up:  # one list has nothing to merge: at most a delete and one other change per key
             self._compact_at = max(self._max_backlog, 2 * len(self))
         elif len(self) > self._compact_at:
             self._compact()
@@ -99,7 +105,7 @@ class DeltaQueue(Generic[T]):
             key, change = delta.key, delta.change
             was_withheld = key in self._withheld
             if delta.was_withheld and not was_withheld:
-                continue  # this handler was never told of the good state, so it knows no object to delete
+                continue  # this handler never saw the valid state, so it has nothing to delete
             if not isinstance(change, Quarantined):
                 self._withheld.discard(key)
             elif change.old is not None:
@@ -107,7 +113,7 @@ class DeltaQueue(Generic[T]):
             self._queue.append(Delta(key, change, was_withheld=True) if was_withheld else delta)
 
     def close(self) -> None:
-        """Take no more changes, and let `wait()` return."""
+        """Close the queue, so that `wait()` returns False."""
         self._closed = True
         self._wake()
 
@@ -118,10 +124,10 @@ class DeltaQueue(Generic[T]):
             self._waiter = None
 
     async def wait(self) -> bool:
-        """Return True once something is pending, False when the queue is closed.
+        """Wait until a change is pending and return True, or return False once the queue is closed.
 
         Raises:
-            RuntimeError: another task waits already.
+            RuntimeError: Another task is already waiting.
         """
         while not (self._queue or self._initial or self._closed):
             if self._waiter is not None and not self._waiter.done():
@@ -133,7 +139,9 @@ class DeltaQueue(Generic[T]):
         return not self._closed
 
     def take(self) -> Iterator[Delta[T] | None]:
-        """Remove and yield what is pending, and what comes meanwhile; None follows the last initial change."""
+        """Remove and yield the pending changes, including those that arrive meanwhile. None follows the last initial
+        change.
+        """
         while self._initial:
             item = self._initial.popleft()
             yield Delta(item.key, Added(item.object, True))
@@ -141,8 +149,8 @@ class DeltaQueue(Generic[T]):
             yield self._queue.popleft()
 
     def _compact(self) -> None:
-        # The first change of each key sets the order, as in client-go's work queue: an object that changes all the time
-        # must not be put off again and again, nor must the sync.
+        # Each key keeps the position of its first change, as in client-go's work queue. Otherwise an object that
+        # changes constantly would be postponed forever, and so would the sync marker.
         before = len(self)
         merged: dict[str, list[Delta[T]]] = {}
         initial: int | None = None
@@ -153,7 +161,7 @@ class DeltaQueue(Generic[T]):
             deltas = merged[delta.key] = _merge(merged.get(delta.key), delta)
             match deltas[-1:]:
                 case [Delta(_, Quarantined(None, _), False)]:
-                    self._withheld.discard(delta.key)  # the handler is not told of the good state, which was merged
+                    self._withheld.discard(delta.key)  # the valid state was merged away, so the handler never sees it
         left: list[Sequence[Delta[T] | None]] = [*merged.values()]
         if initial is not None:
             left.insert(initial, [None])
@@ -163,7 +171,11 @@ class DeltaQueue(Generic[T]):
 
 
 def _merge(pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
-    """Add a change to the merged ones of its key: none, one, or a delete and one; `pending` is None for the first."""
+    """Merge the change `later` into the pending changes of its key, and return the result.
+
+    `pending` is None for the key's first change. Otherwise it is empty, one change, or a delete followed by one
+    change.
+    """
     if pending is None:
         return [later]
     if not pending:
@@ -174,7 +186,7 @@ def _merge(pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
         return [*pending, later]
     if isinstance(new, Removed):
         if len(pending) == 2:
-            return pending[:1]  # the second object came and went
+            return pending[:1]  # the recreated object was deleted too, so only the first delete remains
         return [Delta(key, new, last.was_withheld)] if _handler_knows(last) else []
     if isinstance(new, Quarantined):
         old = last.change.old if isinstance(last.change, Updated | Quarantined) else None
@@ -191,7 +203,7 @@ def _merge(pending: list[Delta[T]] | None, later: Delta[T]) -> list[Delta[T]]:
 
 
 def _handler_knows(first: Delta[T]) -> bool:
-    """True when the handler was told of a good state of the object before the pending changes."""
+    """Return whether the handler saw a valid state of the object before the pending change `first`."""
     match first.change:
         case Updated():
             return True
@@ -202,13 +214,14 @@ def _handler_knows(first: Delta[T]) -> bool:
 
 
 class ChangeIterator(Generic[T]):
-    """Iterates over the changes in a queue as they come, until it is closed.
+    """An async iterator over the changes in a queue, which ends when the queue is closed.
 
-    No async generator, which a timeout around one step would end for good: the next step would look like the end of the informer.
+    This is a class because an async generator ends permanently if a timeout cancels one of its steps. The next step
+    would then look as if the informer had stopped.
 
     Args:
-        queue: where the changes come from.
-        failure: returns the bug that ended the informer, if one did.
+        queue: The queue to read from.
+        failure: Returns the unexpected exception that stopped the informer, or None.
     """
 
     def __init__(self, queue: DeltaQueue[T], failure: Callable[[], BaseException | None]) -> None:
@@ -221,11 +234,11 @@ class ChangeIterator(Generic[T]):
         return self
 
     async def __anext__(self) -> Change[T]:
-        """Return the next change.
+        """Wait for the next change and return it.
 
         Raises:
-            InformerError: a bug ended the informer; the bug is the `__cause__`.
-            RuntimeError: another task waits for the next change already.
+            InformerError: An unexpected exception, which is the `__cause__`, stopped the informer.
+            RuntimeError: Another task is already waiting for the next change.
         """
         if self._time_slice.expired() and len(self._queue):
             await self._time_slice.yield_to_loop()
@@ -242,6 +255,6 @@ class ChangeIterator(Generic[T]):
         raise StopAsyncIteration
 
     def close(self) -> None:
-        """End the iteration, also that of a task that waits; pending changes are dropped."""
+        """End the iteration, even if a task is waiting for the next change. Pending changes are dropped."""
         self._taken = iter(())
         self._queue.close()

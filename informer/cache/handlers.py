@@ -1,4 +1,6 @@
-"""Calls the functions of handlers. Each has a queue of its own, gets every change in order, and waits for no other."""
+"""Runs event handlers. Each handler has its own queue and task, so it receives changes in order and delays no other
+handler.
+"""
 
 from __future__ import annotations
 
@@ -29,51 +31,52 @@ _log = logging.getLogger("informer.handlers")
 T = TypeVar("T")
 
 SLOW_CALL_SECONDS = 60.0
-"""Seconds that one call may take before it is logged."""
+"""How long one call of a handler may take before a warning is logged."""
 SLOW_END_SECONDS = 10.0
-"""Seconds that a call may go on after its cancellation before it is logged."""
+"""How long a call may keep running after it was cancelled before a warning is logged."""
 
 
 class Registration(Protocol):
-    """A registered handler, as `add_handler` returns it (client-go's ResourceEventHandlerRegistration)."""
+    """The handle that `SharedInformer.add_handler` returns, like client-go's ResourceEventHandlerRegistration."""
 
     @property
     def has_synced(self) -> bool:
-        """True once the handler was called for every object that was there at the beginning, withheld ones included."""
+        """Whether the handler has been called for every initial object, including the quarantined ones."""
         ...
 
     @property
     def backlog(self) -> int:
-        """Changes that wait for this handler, the one in progress included."""
+        """The number of changes that are queued for this handler, including the one in progress."""
         ...
 
     async def wait_for_sync(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - as the informer's own
-        """Return once `has_synced` is true.
+        """Wait until the handler has been called for every initial object.
 
         Args:
-            timeout: seconds; None for any time.
+            timeout: The maximum number of seconds to wait, or None to wait indefinitely.
 
         Raises:
-            SyncError: not in time.
-            InformerError: it was removed, or the informer ended, before.
+            SyncError: The timeout expired.
+            InformerError: The handler was removed or the informer stopped before the handler had synced, or the
+                handler itself made this call.
         """
         ...
 
     async def remove(self) -> None:
-        """Stop the handler; returns after its last call has returned. Pending changes are dropped. Safe to repeat.
+        """Remove the handler, drop its pending changes, and wait for its current call to return. This is idempotent.
 
-        It returns at once where it would wait for ever: inside the handler's own call, which is then the last one, and
-        inside a call that the handler itself waits for, as when two handlers remove each other.
+        The method does not wait if that would deadlock. That is the case inside the handler's own call, which is
+        then its last one, and inside a call that the handler is waiting for, as when two handlers remove each other.
         """
         ...
 
 
 @frozen
 class Callbacks(Generic[T]):
-    """The functions of one handler; each may be plain or a coroutine function.
+    """The callbacks of one handler. Each may be a plain function or a coroutine function.
 
     Raises:
-        TypeError: a function does not take the arguments that it will get.
+        TypeError: A callback does not accept the arguments that it will be called with.
     """
 
     on_add: Callable[[T], object] | None = None
@@ -87,9 +90,9 @@ class Callbacks(Generic[T]):
             require_takes(getattr(self, what), count, what)
 
     def calls(self, change: Change[T]) -> list[tuple[Callable[..., object], tuple[Any, ...]]]:
-        """The functions to call for a change, with their arguments."""
+        """Return the callbacks to call for a change, each with its arguments."""
         found: list[tuple[Callable[..., object], tuple[Any, ...]]] = []
-        if type(change) is Updated:  # `isinstance` takes five times as long to say no to a Struct
+        if type(change) is Updated:  # a failing `isinstance` on a Struct is five times slower
             if self.on_update is not None:
                 found.append((self.on_update, (change.old, change.new)))
         elif type(change) is Added:
@@ -105,20 +108,21 @@ class Callbacks(Generic[T]):
         return found
 
 
-# The handler in whose call this code runs, and the number of the call. The tasks and threads that a call starts inherit
-# it, and may outlast the informer: hence a weak reference.
+# The handler whose call is running the current code, and the sequence number of that call. Tasks and threads that the
+# call starts inherit this variable and may outlive the informer, so the reference is weak.
 _current_call: ContextVar[tuple[weakref.ref[Handler[Any]], int] | None] = ContextVar("informer_call", default=None)
 
 
 @define(eq=False)
 class Handler(Generic[T]):
-    """One registered handler: a queue, a task, and perhaps a thread. Users see it as a `Registration`.
+    """One registered handler, with its queue, its task and optionally its thread. Users see it as a `Registration`.
 
-    When a call raises, that is logged with the change and the key, and the next change follows.
+    If a call raises, the error is logged with the change and the key, and the handler continues with the next
+    change.
 
     Attributes:
-        name: given by the user, or the name of the first function.
-        call: the change of the present call.
+        name: The name that the user gave, or the name of the first callback.
+        call: The change that is being delivered, or None if the handler is idle.
     """
 
     name: str
@@ -135,23 +139,23 @@ class Handler(Generic[T]):
     _synced: bool = field(default=False, init=False)
     _sync_known: asyncio.Event = field(factory=asyncio.Event, init=False)
     _removed: bool = field(default=False, init=False)
-    # The handlers whose end the present call waits for.
+    # The handlers that the current call is waiting for in `remove`, for deadlock detection.
     _waits_for: set[Handler[Any]] = field(factory=set, init=False)
-    # Tasks that calls have returned: asyncio itself would let them be collected while they run.
+    # Strong references to the tasks that callbacks have returned. asyncio keeps only weak references to running tasks.
     _background: set[asyncio.Future[Any]] = field(factory=set, init=False)
 
     @property
     def has_synced(self) -> bool:
-        """As in `Registration`."""
+        """Whether the handler has been called for every initial object."""
         return self._synced
 
     @property
     def backlog(self) -> int:
-        """As in `Registration`."""
+        """The number of queued changes, including the one in progress."""
         return len(self.queue) + (self.call is not None)
 
     async def wait_for_sync(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - as the informer's own
-        """As in `Registration`."""
+        """Wait until the handler has been called for every initial object; see `Registration.wait_for_sync`."""
         if not self._synced and _caller() is self:
             raise InformerError(f"handler {self.name} cannot wait for its own sync: that comes after this call")
         try:
@@ -165,12 +169,12 @@ class Handler(Generic[T]):
             raise InformerError(f"handler {self.name} was removed, or its informer has ended, before it was synced")
 
     def close(self) -> None:
-        """Take no more changes, and let `wait_for_sync` return."""
+        """Close the queue and wake the callers of `wait_for_sync`."""
         self.queue.close()
         self._sync_known.set()
 
     async def remove(self) -> None:
-        """As in `Registration`."""
+        """Remove the handler and wait for its current call, unless that would deadlock; see `Registration.remove`."""
         self._removed = True
         self.close()
         self.on_removed(self)
@@ -187,15 +191,17 @@ class Handler(Generic[T]):
                 caller._waits_for.discard(self)  # noqa: SLF001
 
     def _is_blocked_by(self, other: Handler[Any]) -> bool:
-        """True when this handler's call cannot return before that of the other."""
+        """Return whether this handler is `other`, or is waiting directly or indirectly for the call of `other` to
+        return.
+        """
         return self is other or any(handler._is_blocked_by(other) for handler in self._waits_for)  # noqa: SLF001
 
     def is_in_call(self, number: int) -> bool:
-        """True while the call of that number lasts."""
+        """Return whether the call with this sequence number is still in progress."""
         return self.call is not None and self._calls == number
 
     def start(self, tasks: BackgroundTasks) -> None:
-        """Begin to make calls, in a task of the informer."""
+        """Start delivering changes, in a new task of the informer's task group."""
         self._group = tasks
         self._task = tasks.spawn(self._run(), name=f"handler {self.name}")
 
@@ -213,7 +219,7 @@ class Handler(Generic[T]):
                 self._thread.shutdown(wait=False)
 
     async def _deliver(self, time_slice: TimeSlice) -> None:
-        """Make the calls for all pending changes."""
+        """Call the callbacks for all pending changes."""
         for delta in self.queue.take():
             if delta is None:
                 self._synced = True
@@ -223,14 +229,14 @@ class Handler(Generic[T]):
             self._calls += 1
             for function, arguments in self.callbacks.calls(delta.change):
                 unfinished = self._call(function, arguments, delta)
-                if unfinished is not None:  # to await each call would cost as much as the call
+                if unfinished is not None:  # await only if necessary; an await costs as much as a plain call
                     await self._finish(unfinished, delta)
                 if self._group.ending:
-                    raise asyncio.CancelledError  # once more, since the call may have suppressed it
+                    raise asyncio.CancelledError  # raised again, because the callback may have suppressed it
                 if self._removed:
                     return
             self.call = None
-            if time_slice.expired() and len(self.queue):  # with nothing pending, the task waits anyway
+            if time_slice.expired() and len(self.queue):  # with an empty queue, the task is about to wait anyway
                 await time_slice.yield_to_loop()
                 if self._removed:
                     return
@@ -238,21 +244,22 @@ class Handler(Generic[T]):
     def _call(
         self, function: Callable[..., object], arguments: tuple[Any, ...], delta: Delta[T]
     ) -> Awaitable[object] | None:
-        """Call a function of the handler. Returns an awaitable if the call is not finished."""
-        if self.in_thread:  # outside of the `try`: without a thread every call fails, and that is a bug of the informer
+        """Call one callback. Return an awaitable if the call still has to finish, or None if it is done."""
+        # Outside the `try`, because failing to start the thread is not the callback's error and must stop the informer.
+        if self.in_thread:
             return self._submit(function, arguments)
         result: object = None
         try:
             result = function(*arguments)
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - a handler may raise anything
             self._failed(error, delta)
-        if result is not None and inspect.isawaitable(result):  # `isawaitable` takes a microsecond
+        if result is not None and inspect.isawaitable(result):  # None is tested first, because `isawaitable` is slow
             if not isinstance(result, asyncio.Future):
                 return result
             self._keep(result, delta)
         task = self._task
         if task is not None and task.cancelling():
-            return asyncio.sleep(0)  # the call has cancelled this task, which `_finish` logs as its failure
+            return asyncio.sleep(0)  # the callback cancelled this task; `_finish` receives and logs that
         return None
 
     async def _finish(self, call: Awaitable[object], delta: Delta[T]) -> None:
@@ -267,13 +274,15 @@ class Handler(Generic[T]):
             if self._group.ending or self._removed:
                 raise
             while self._task is not None and self._task.cancelling():
-                self._task.uncancel()  # a handler that cancels itself has failed, and the next change follows
+                self._task.uncancel()  # self-cancellation counts as a failed call, and delivery continues
             self._failed(error, delta)
         except Exception as error:  # noqa: BLE001 - a handler may raise anything
             self._failed(error, delta)
 
     def _keep(self, task: asyncio.Future[Any], delta: Delta[T]) -> None:
-        """Log the failure of a task that a call has returned. The next calls do not wait for it."""
+        """Keep a reference to a task that a callback returned, and log its failure. Later calls do not wait for the
+        task.
+        """
         self._background.add(task)
         task.add_done_callback(partial(self._background_ended, delta))
 
@@ -298,7 +307,7 @@ class Handler(Generic[T]):
 
 
 def _caller() -> Handler[Any] | None:
-    """The handler in whose call this code runs; None outside of calls, and after the call has returned."""
+    """Return the handler whose call is running the current code, or None if there is none or that call has returned."""
     reference, number = _current_call.get() or (lambda: None, 0)
     handler = reference()
     return None if handler is None or not handler.is_in_call(number) else handler
@@ -307,13 +316,15 @@ def _caller() -> Handler[Any] | None:
 def _call_plainly(function: Callable[..., object], arguments: tuple[Any, ...]) -> object:
     try:
         return function(*arguments)
-    except StopIteration as error:  # no future can carry it: before Python 3.12 its awaiter would wait for ever
+    except StopIteration as error:  # before Python 3.12, a future cannot carry it and its awaiter would hang
         raise RuntimeError("a handler raised StopIteration") from error
 
 
 class DaemonThread(Executor):
-    """An executor of one thread for which the exit of the program does not wait. For the threads of a
-    ThreadPoolExecutor it does, so that a call that hangs would keep the process for ever.
+    """A single-thread executor that does not delay the exit of the process.
+
+    Python waits at exit for the threads of a ThreadPoolExecutor, so a hanging handler would keep the process alive
+    forever.
     """
 
     def __init__(self, name: str) -> None:
@@ -323,10 +334,10 @@ class DaemonThread(Executor):
         self._thread.start()
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Run a function in the thread, after those submitted before.
+        """Queue a call to run in the thread after all earlier calls.
 
         Raises:
-            RuntimeError: `shutdown` was called.
+            RuntimeError: `shutdown` has been called.
         """
         if self._closed:
             raise RuntimeError("cannot submit a call after shutdown")
@@ -335,7 +346,7 @@ class DaemonThread(Executor):
         return future
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: ARG002 - the base's signature
-        """End the thread after the calls that it has."""
+        """Stop the thread once it has finished the queued calls."""
         self._closed = True
         self._jobs.put(None)
         if wait:
@@ -349,14 +360,14 @@ class DaemonThread(Executor):
                     future.set_result(call())
                 except BaseException as error:  # noqa: BLE001 - raised where the result is awaited
                     future.set_exception(error)
-            del job, future, call  # or they would be kept until the next call
+            del job, future, call  # otherwise they would stay in memory until the next call
 
 
 class HandlerRegistry(Generic[T]):
     """The handlers of one informer, and the queues of its `changes()` iterators.
 
     Attributes:
-        awaited_lists: how many first lists must still come before a handler can be synced.
+        awaited_lists: The number of caches whose first list must still arrive before handlers can sync.
     """
 
     def __init__(self) -> None:
@@ -366,7 +377,7 @@ class HandlerRegistry(Generic[T]):
         self._tasks: BackgroundTasks | None = None
 
     def start(self, tasks: BackgroundTasks) -> None:
-        """Start the handlers; those added later start at once."""
+        """Start the registered handlers. Handlers that are added later start immediately."""
         self._tasks = tasks
         for handler in self.registered:
             handler.start(tasks)
@@ -380,16 +391,16 @@ class HandlerRegistry(Generic[T]):
             queue.close()
 
     def attach(self, queue: DeltaQueue[T]) -> None:
-        """Put every change into this queue too."""
+        """Start delivering changes to this queue."""
         self._queues.append(queue)
 
     def detach(self, queue: DeltaQueue[T]) -> None:
-        """Put no more changes into this queue."""
+        """Stop delivering changes to this queue."""
         if queue in self._queues:
             self._queues.remove(queue)
 
     def add(self, handler: Handler[T]) -> None:
-        """Add a handler; it starts at once when the informer runs."""
+        """Register a handler, and start it if the informer is running."""
         handler.on_removed = self._forget
         self.attach(handler.queue)
         self.registered.append(handler)
@@ -402,12 +413,14 @@ class HandlerRegistry(Generic[T]):
             self.registered.remove(handler)
 
     def put(self, deltas: Sequence[Delta[T]]) -> None:
-        """Tell every handler of a change that is in the store already."""
+        """Queue the deltas of one event for every handler. The store already reflects the event."""
         for queue in self._queues:
             queue.put(deltas)
 
     def put_list(self, deltas: ListDeltas[T], *, awaited: bool) -> None:
-        """Tell every handler of what a complete list has changed in the store; `awaited`: it is one of `awaited_lists`."""
+        """Queue the deltas of a complete list for every handler. `awaited` says whether `awaited_lists` counts this
+        list.
+        """
         self.awaited_lists -= awaited
         for queue in self._queues:
             queue.put_list(deltas, initial=awaited and not self.awaited_lists)
@@ -424,16 +437,16 @@ class HandlerRegistry(Generic[T]):
 
 
 async def warn_about_slow_handlers(registry: HandlerRegistry[Any], name: str) -> None:
-    """Log each handler that has been busy with one call for a minute, then after two, four and so on until it returns.
+    """Warn about a handler that has been in one call for a minute, and again after 2, 4, 8 minutes and so on.
 
-    No exception, metric or probe tells which handler hangs. All are checked once a minute, since a timer for each call
-    would cost as much as the call. One that goes on after the informer has cancelled it is logged as well, since the informer
-    waits for it.
+    No exception, metric or probe would otherwise identify a hanging handler. All handlers are polled once a minute,
+    because a timer per call would cost as much as the call. A handler that keeps running after its cancellation is
+    logged too, because it prevents the informer from stopping.
     """
     try:
         await _warn_every_minute(registry, name)
     finally:
-        # Weak references: an informer that has ended must not stay in memory for the sake of this check.
+        # The references are weak, so that this timer does not keep a stopped informer in memory.
         busy = [weakref.ref(handler) for handler in registry.registered if handler.call is not None]
         if busy:
             asyncio.get_running_loop().call_later(SLOW_END_SECONDS, _warn_about_survivors, busy, name)
@@ -452,7 +465,7 @@ def _warn_about_survivors(busy: Sequence[weakref.ref[Handler[Any]]], name: str) 
 
 
 async def _warn_every_minute(registry: HandlerRegistry[Any], name: str) -> None:
-    minutes: dict[tuple[Handler[Any], Delta[Any]], int] = {}  # of each call that was going on at the last check
+    minutes: dict[tuple[Handler[Any], Delta[Any]], int] = {}  # the age of each call in progress at the last poll
     while True:
         await asyncio.sleep(SLOW_CALL_SECONDS)
         calls = [(handler, handler.call) for handler in registry.registered if handler.call is not None]

@@ -1,4 +1,4 @@
-"""Decides when a connection that brings nothing is given up: it may be dead, though no error says so."""
+"""Decides when to abandon a silent watch connection, which may be dead even though no error has occurred."""
 
 from __future__ import annotations
 
@@ -14,26 +14,28 @@ from informer.listerwatcher.timeouts import MISSED_BOOKMARKS, WATCH_OVERDUE
 
 
 class Cutoff(enum.Enum):
-    """The reason for which a connection was given up."""
+    """The reason why a connection was abandoned."""
 
     INTERRUPTED = enum.auto()
-    """The caller has asked for it."""
+    """The reflector asked for it, for example in order to relist."""
     DEAD = enum.auto()
-    """Something that was sure to come has not come."""
+    """Data that was certain to arrive, such as a regular bookmark, has not arrived."""
     SILENT = enum.auto()
-    """Nothing has come for long, which may be all right."""
+    """Nothing has arrived for a long time, which is normal if nothing changes."""
 
 
 class IdleTimeout:
-    """Ends the body of `async with` after too long a silence, or on `interrupt()`; neither raises.
+    """An async context manager that ends its block, without raising, after a long silence or on `interrupt()`.
 
-    Half-open connections behind proxies pass any keepalive, so only silence shows them. It proves a connection dead once
-    three bookmarks have come at a steady pace and three more are missed. A server may also send none at all.
+    A half-open connection behind a proxy passes TCP keepalives, so only silence reveals it. Silence proves a
+    connection dead only if three bookmarks have arrived at regular intervals and the next three are missing, because
+    some servers send no bookmarks at all.
 
     Attributes:
-        limit: seconds of silence after which the connection is dead.
-        cutoff: why the body was ended; None if it was not.
-        last_heard: the loop's time of the latest event. The caller sets it, which is cheaper than moving a timer.
+        limit: The number of seconds of silence after which the connection is considered dead.
+        cutoff: Why the block was ended, or None if it was not.
+        last_heard: The event loop's time of the latest event. The caller assigns it for each event, which is cheaper
+            than rescheduling a timer.
     """
 
     def __init__(self) -> None:
@@ -63,11 +65,11 @@ class IdleTimeout:
         return False
 
     def heard(self) -> None:
-        """Note that something has just come."""
+        """Record that data has just arrived."""
         self.last_heard = self._loop.time()
 
     def bookmark(self) -> None:
-        """Learn the pace of the bookmarks: one has just come."""
+        """Record a bookmark. Once the bookmarks arrive at regular intervals, derive `limit` from those intervals."""
         times = self._bookmarks
         times.append(self._loop.time())
         if len(times) > MISSED_BOOKMARKS:
@@ -78,22 +80,24 @@ class IdleTimeout:
                 self.allow((MISSED_BOOKMARKS + 0.5) * max(paces))
 
     def allow(self, seconds: float) -> None:
-        """Set the silence after which the connection is `DEAD`."""
+        """Set the number of seconds of silence after which the connection is cut off as `DEAD`."""
         self.limit = seconds
         self._set_timer()
 
     def suspect(self, *, after: float, end_due: float) -> None:
-        """Call the connection `SILENT` after so many seconds of silence, or sooner once the server should have ended it."""
+        """Cut the connection off as `SILENT` after `after` seconds of silence, or after a shorter silence past
+        `end_due`.
+        """
         self._silent_after, self._end_due = after, end_due
         self._set_timer()
 
     def interrupt_at(self, when: float) -> None:
-        """End the body at that time of the loop's clock, whatever is heard; replaces an earlier call."""
+        """End the block at the event loop's time `when`, even if events are arriving. This replaces any earlier call."""
         self._interrupt_at = when
         self._set_timer()
 
     def interrupt(self) -> None:
-        """End the body now."""
+        """End the `async with` block now."""
         self._end(Cutoff.INTERRUPTED)
 
     def _next_cutoff(self) -> tuple[float, Cutoff]:

@@ -1,4 +1,4 @@
-"""Reading the cache: by key, by namespace, by label, by index. Never a request, and safe from any thread."""
+"""Reads the cache by key, namespace, label selector or index. Reads send no request and are safe from any thread."""
 
 from __future__ import annotations
 
@@ -22,38 +22,39 @@ NO_DEFAULT: Any = object()
 
 
 class Lister(Generic[T]):
-    """The read side of one informer.
+    """Reads objects from the cache of one informer. Reads send no request and are safe from any thread.
 
-    It reads like a dict from `namespace/name` to the object, with three differences: `get` raises, an empty lister is
-    true, and `in` raises for a withheld key.
+    A lister works like a dict from `namespace/name` to the object, with three differences: `get` raises if it has no
+    default, an empty lister is truthy, and `in` raises for a quarantined object.
 
-    Every read answers from one state. Before the first sync every read raises NotSyncedError, since an empty cache
-    would answer "not found" to everything. A withheld object is neither returned nor absent: reading it by name raises
-    QuarantinedError.
+    A read never sees a partly applied relist. Before the first sync, every read raises `NotSyncedError`, because an
+    empty cache would report every object as absent. A quarantined object is neither returned nor reported as absent:
+    reading it by name raises `QuarantinedError`.
 
-    With several namespaces, a read of one needs only that one to be synced, and a read of all needs all. A read of a
-    namespace that is not among them raises NotFollowedError.
+    If the informer watches a list of namespaces, reading one namespace requires only that namespace to have synced,
+    and reading all of them requires all. Reading a namespace that is not in the list raises `NotFollowedError`, and
+    so does any read after the informer was removed from its factory.
     """
 
     def __init__(self, resource: Resource, caches: Mapping[str, Cache[T]], namespace: str = "") -> None:
         self._resource = resource
-        self._caches = caches  # by namespace; the informer adds and removes them, perhaps in another thread
-        self._only = caches.get("")  # unless the informer was made for several namespaces
-        self._namespace = namespace  # that of `_only`, unless it has all
+        self._caches = caches  # by namespace; the informer changes this dict, possibly in another thread
+        self._only = caches.get("")  # None if the informer watches a list of namespaces
+        self._namespace = namespace  # the namespace of `_only`, or "" if it covers all namespaces
         self._closed = False
 
     def _close(self) -> None:
-        """Let go of the caches, because the informer was removed. Every later read raises instead of finding nothing."""
+        """Release the caches, because the informer was removed. Every later read raises instead of finding nothing."""
         self._closed = True
         self._only = None
         self._caches = {}
 
     def _followed(self) -> dict[str, Cache[T]]:
-        """The caches, without those of namespaces that are still being added."""
+        """Return the caches by namespace, except for namespaces that were added later and have not synced yet."""
         return {namespace: cache for namespace, cache in {**self._caches}.items() if cache.awaited or cache.synced}
 
     def _states(self, namespace: str | None = None) -> Sequence[State[T]]:
-        """The states that answer for one namespace, or for all."""
+        """Return the states to read for one namespace, or for all namespaces. Raise if they cannot be read."""
         cache = self._only
         if cache is None and namespace is not None:
             cache = self._caches.get(namespace)
@@ -77,14 +78,16 @@ class Lister(Generic[T]):
 
     @property
     def synced(self) -> bool:
-        """True once the first list is in the cache; until then, reads raise."""
+        """Whether the first list is in the cache. Until then, reads raise `NotSyncedError`."""
         if only := self._only:
             return only.synced
         return all(cache.synced for cache in self._followed().values()) and not self._closed
 
     @property
     def complete(self) -> bool:
-        """True if what is not found here does not exist: synced, nothing withheld, every item with a usable key."""
+        """Whether the cache has every object: it has synced, no object is quarantined, and every object had a usable
+        key.
+        """
         if only := self._only:
             return only.complete
         return all(cache.complete for cache in self._followed().values()) and not self._closed
@@ -115,7 +118,7 @@ class Lister(Generic[T]):
         only = self._only
         state = only.state if only is not None and only.synced else self._states(key.rpartition("/")[0])[0]
         moves = -1
-        while moves != state.moves:  # or the writer's thread has moved it between the two look-ups: look again
+        while moves != state.moves:  # retry if the event loop moved an object between the two lookups
             moves = state.moves
             item = state.items.get(key)
             if item is not None:
@@ -129,7 +132,7 @@ class Lister(Generic[T]):
             raise NotFoundError(f"no {self._resource} {key!r} in the cache{hint}")
         if lacks_namespace and isinstance(
             default, str
-        ):  # `get("shop", "web")` would return "web" as if it were the object
+        ):  # Otherwise `get("shop", "web")` would return the string "web" as if it were the object.
             raise TypeError(
                 f"the second argument of get() is a default, and {key!r} is no key of {self._resource}{hint}"
             )
@@ -138,19 +141,23 @@ class Lister(Generic[T]):
     def list(
         self, *, namespace: str | None = None, label_selector: str = "", require_complete: bool = False
     ) -> Sequence[T]:
-        """All objects in scope, in no particular order. O(objects in the namespace); no copy of the objects.
+        """Return the cached objects, in no particular order. Quarantined objects are not included.
+
+        The objects are not copied. The cost is proportional to the number of objects in the namespace.
 
         Args:
-            namespace: only this one; None for all, and so is "", as in client-go.
-            label_selector: as in `kubectl -l`.
-            require_complete: refuse to answer while something in scope is withheld or cannot be identified.
+            namespace: The namespace to list. None means all namespaces, and so does `""`, as in client-go.
+            label_selector: A label selector, as for `kubectl -l`.
+            require_complete: If True, raise instead of returning a result that may lack an object. Use it before you
+                act on the absence of objects.
 
         Raises:
-            IncompleteError: with `require_complete`, naming the withheld keys in scope.
-            NotFollowedError: the informer does not follow this namespace. One that was made for a single namespace raises it
-                only with `require_complete`, and is empty elsewhere.
-            NotSyncedError: before the first sync.
-            ValueError: `label_selector` is not a label selector.
+            IncompleteError: With `require_complete`, a matching object is quarantined, or some object had no usable
+                key.
+            NotFollowedError: The informer does not watch this namespace. An informer for a single namespace raises
+                this only with `require_complete`, and otherwise returns an empty list.
+            NotSyncedError: The cache has not synced yet.
+            ValueError: `label_selector` is malformed.
         """
         if require_complete and namespace and self._only is not None and self._namespace not in {"", namespace}:
             raise self._not_followed(namespace, [self._namespace])
@@ -158,10 +165,10 @@ class Lister(Generic[T]):
         if require_complete:
             _require_complete(states, namespace, label_selector)
         items: builtins.list[Item[T]] = []
-        for state in states:  # each in one step: the writer may be at work in another thread
+        for state in states:  # each dict is copied in one atomic step, because another thread may be writing
             if (bucket := state.namespaces.get(namespace) if namespace else state.items) is not None:
                 items += bucket.values()
-        if require_complete:  # once more, since the writer's thread may have withheld one before the items were read
+        if require_complete:  # again, because another thread may have quarantined an object meanwhile
             _require_complete(states, namespace, label_selector)
         if label_selector:
             matches = compile_label_selector(require_selector("label_selector", label_selector))
@@ -169,14 +176,19 @@ class Lister(Generic[T]):
         return [item.object for item in items]
 
     def by_index(self, index: str, value: str, /, *, require_complete: bool = False) -> Sequence[T]:
-        """The objects that an index has under a value.
+        """Return the cached objects that an index has under a value.
 
-        The values of a withheld object are not known, so with `require_complete` every withheld object counts.
+        Args:
+            index: The name that was passed to `SharedInformer.add_index`.
+            value: The index value to look up.
+            require_complete: If True, raise instead of returning a result that may lack an object.
 
         Raises:
-            KeyError: there is no index of that name.
-            TypeError: the value is no string, so that no object can be under it.
-            IncompleteError, NotSyncedError: as `list`.
+            IncompleteError: With `require_complete`, the index values of some object are unknown: the object is
+                quarantined or had no usable key, or the index function raised for it.
+            KeyError: There is no index with this name.
+            NotSyncedError: The cache has not synced yet, or the index is still being built.
+            TypeError: `value` is not a string.
         """
         states = self._states()
         if not isinstance(value, str):
@@ -188,42 +200,46 @@ class Lister(Generic[T]):
         found: builtins.list[Item[T]] = []
         for state in states:
             data = state.indexes.get(index)
-            if data is None or not data.complete:  # as `_index`, without the cost of a call
+            if data is None or not data.complete:  # the test from `_index`, inlined to save a call
                 data = _index(index, state)
             if (bucket := data.buckets.get(value)) is not None:
                 found += bucket.values()
         if require_complete:
-            _require_complete_index(index, states)  # as in `list`
+            _require_complete_index(index, states)  # again, because another thread may have changed the state meanwhile
         return [item.object for item in found]
 
     def index_values(self, index: str, /) -> Collection[str]:
-        """The values under which an index has objects.
+        """Return the values under which the index named `index` has at least one object.
 
         Raises:
-            KeyError: there is no index of that name.
-            NotSyncedError: before the first sync.
+            KeyError: There is no index with this name.
+            NotSyncedError: The cache has not synced yet, or the index is still being built.
         """
         return [*_union([_index(index, state).buckets for state in self._states()])]
 
     def withheld(self, *, namespace: str | None = None, label_selector: str = "") -> Sequence[QuarantinedObject]:
-        """The objects in scope that exist and cannot be read, with their problems.
+        """Return the entries of the quarantined objects, with their problems.
+
+        Args:
+            namespace: The namespace to list, or None for all namespaces.
+            label_selector: A label selector, as for `kubectl -l`.
 
         Raises:
-            NotSyncedError: before the first sync.
+            NotSyncedError: The cache has not synced yet.
         """
         return _withheld(self._states(namespace or None), namespace, label_selector)
 
     def __getitem__(self, key: str, /) -> T:
-        """The object with that key, `namespace/name`; raises as `get`."""
+        """Return the object with the key `namespace/name`. This raises the same errors as `get` without a default."""
         return self.get(_require_key(key))
 
     def __contains__(self, key: object, /) -> bool:
-        """True when the object is in the cache.
+        """Return whether the cache has an object with this key.
 
         Raises:
-            QuarantinedError: it exists and cannot be read: neither answer would be true.
-            NotSyncedError: before the first sync.
-            TypeError: not a key, such as the object itself.
+            QuarantinedError: The object exists but is quarantined, so both True and False would be misleading.
+            NotSyncedError: The cache has not synced yet.
+            TypeError: `key` is not a string; for example, it is the object itself.
         """
         try:
             self.get(_require_key(key))
@@ -232,36 +248,36 @@ class Lister(Generic[T]):
         return True
 
     def __iter__(self) -> Iterator[str]:
-        """The keys, as of a dict."""
+        """Iterate over a snapshot of the keys."""
         return iter(self.keys())
 
     def keys(self) -> KeysView[str]:
-        """The keys of all objects in the cache, as they are now; withheld ones are not among them. O(objects)."""
+        """Return a snapshot of the keys of all cached objects, without the quarantined ones. The cost is O(objects)."""
         return _union([state.items for state in self._states()]).keys()
 
     def values(self) -> ValuesView[T]:
-        """All objects in the cache, as they are now. O(objects)."""
+        """Return a snapshot of all cached objects. The cost is O(objects)."""
         return self._objects().values()
 
     def items(self) -> ItemsView[str, T]:
-        """The keys and objects, as they are now. O(objects)."""
+        """Return a snapshot of all keys with their objects. The cost is O(objects)."""
         return self._objects().items()
 
     def _objects(self) -> dict[str, T]:
         return {key: item.object for key, item in _union([state.items for state in self._states()]).items()}
 
     def __len__(self) -> int:
-        """The number of objects in the cache.
+        """Return the number of cached objects, not counting the quarantined ones.
 
         Raises:
-            NotSyncedError: before the first sync.
+            NotSyncedError: The cache has not synced yet.
         """
         only = self._only
         if only is not None and only.synced:
             return len(only.state.items)
         return sum(len(state.items) for state in self._states())
 
-    def __bool__(self) -> bool:  # a lister of an empty cache is still a lister
+    def __bool__(self) -> bool:  # `if lister:` must not depend on the cache's size, or raise before the sync
         return True
 
 
@@ -272,26 +288,28 @@ def _require_key(key: object) -> str:
 
 
 class Index(Generic[T]):
-    """One index of an informer: `index["value"]` are the objects it has there."""
+    """One index of an informer, as `SharedInformer.add_index` returns it. `index["value"]` returns the matching
+    objects.
+    """
 
     def __init__(self, lister: Lister[T], name: str) -> None:
         self._lister = lister
         self._name = name
 
     def __getitem__(self, value: str, /) -> Sequence[T]:
-        """The objects under a value; empty when there are none.
+        """Return the objects under an index value, or an empty list if there are none.
 
         Raises:
-            TypeError: the value is no string.
-            NotSyncedError: before the first sync.
+            TypeError: `value` is not a string.
+            NotSyncedError: The cache has not synced yet, or the index is still being built.
         """
         return self._lister.by_index(self._name, value)
 
     def values(self) -> Collection[str]:
-        """All values under which there are objects."""
+        """Return the index values that have at least one object."""
         return self._lister.index_values(self._name)
 
-    __iter__ = None  # indexing by number would make an endless iteration of this
+    __iter__ = None  # otherwise Python would try to iterate with `index[0]`, `index[1]`, ...
 
 
 def _index(name: str, state: State[T]) -> IndexData[T]:
@@ -304,7 +322,7 @@ def _index(name: str, state: State[T]) -> IndexData[T]:
 
 
 def _union(parts: Sequence[dict[str, T]]) -> dict[str, T]:
-    """A copy of all parts; each is taken in one step."""
+    """Merge dicts into a new dict. Each one is copied in a single atomic step, so other threads may be writing to it."""
     union = parts[0].copy() if parts else {}
     for part in parts[1:]:
         union |= part

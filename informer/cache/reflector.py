@@ -1,8 +1,14 @@
-"""Lists, watches, and lists again when no watch helps: keeps a store equal to what a source serves.
+"""The reflector: keeps a store in sync with a source by listing, watching, and relisting when a watch cannot continue.
 
-`ReflectorState` decides which request comes next, `RetryDelays` and `Limiter` when, and `IdleTimeout` ends a watch that has
-gone silent; this module sends the requests. The reflector never ends by itself: whatever a server, a network or an
-object does, it tries again, after a delay that grows.
+`Reflector.run` repeats these steps:
+
+1. Wait for the `Limiter`, and ask `ReflectorState` which request comes next.
+2. Send it. `_fetch_and_publish` replaces the store's content with a complete list, and `_watch` applies events until
+   the server or the `IdleTimeout` ends the connection.
+3. Report the outcome to `ReflectorState`. After a failure, `_back_off` logs it and waits as long as `RetryDelays`
+   says.
+
+Errors of the server, the network or an object never end the reflector.
 """
 
 from __future__ import annotations
@@ -57,13 +63,15 @@ T = TypeVar("T")
 T_contra = TypeVar("T_contra", contravariant=True)
 
 BUGS = (AttributeError, NameError, TypeError)
-"""Errors that no server and no network causes. They end the informer: another attempt would hide them for ever."""
+"""Exception types that indicate a programming error. They stop the informer, because retrying would hide them forever.
+"""
 RELIST_RETRY_SECONDS = 60.0
-"""Seconds of watching before an overdue list is tried again. Unless a caller waits for it, each failure doubles them."""
+"""How long to watch before retrying an overdue list. Each failure doubles this time, unless a caller waits in `relist`.
+"""
 
 
 class PendingList(Protocol[T_contra]):
-    """A list that is still coming; see `store.StorePendingList`."""
+    """A list whose objects are still arriving. `state.StorePendingList` implements it."""
 
     unidentifiable: int
 
@@ -72,19 +80,19 @@ class PendingList(Protocol[T_contra]):
         ...
 
     def discard(self, key: str, /) -> None:
-        """Remove an object that is gone again before the list is complete."""
+        """Remove an object that was deleted before the list was complete."""
         ...
 
     async def publish(self, resource_version: str, /) -> None:
-        """Replace the store's content: the list is complete."""
+        """Replace the store's content with this list, which is now complete."""
         ...
 
 
 class ReflectorStore(Protocol[T_contra]):
-    """The store that a reflector writes to; see `store.Cache`."""
+    """The store that a reflector writes to. `store.Cache` implements it."""
 
     def collect(self) -> PendingList[T_contra]:
-        """Begin a complete list."""
+        """Start collecting a new list."""
         ...
 
     def apply(self, event: Item[T_contra] | Withheld | Deleted[T_contra], /) -> None:
@@ -92,17 +100,20 @@ class ReflectorStore(Protocol[T_contra]):
         ...
 
     def bookmark(self, bookmark: Bookmark, /) -> None:
-        """Note that the store is complete up to this version."""
+        """Record that the store is up to date as of the bookmark's version."""
         ...
 
 
 class StoreError(BaseException):
-    """The store raised its `__cause__`. No Exception, so that it is not taken for an error of the source."""
+    """Wraps an exception that the store raised, which is its `__cause__`.
+
+    It derives from BaseException, so that the handler that retries errors of the source does not catch it.
+    """
 
 
 @contextmanager
 def store_errors() -> Iterator[None]:
-    """Raise errors of the store as StoreError, to tell them from those of the source."""
+    """Wrap exceptions from the store in a StoreError, to distinguish them from errors of the source."""
     try:
         yield
     except Exception as error:
@@ -110,22 +121,24 @@ def store_errors() -> Iterator[None]:
 
 
 class Reflector(Generic[T]):
-    """Keeps a store equal to what a source serves.
+    """Keeps a store in sync with a source, like client-go's Reflector.
 
     Args:
-        source: where objects come from.
-        store: where they go.
-        connection: records every contact and failure, for `health`.
-        recorder: counts requests.
-        initial_list: `list`, or `stream` or `auto` for streaming lists.
-        consistent_first_list: False lets the server answer the first LIST from a cache that may lag.
-        backoff: delays after failures.
-        limiter: the bound on requests, whatever else goes wrong.
-        rng: a float in [0, 1).
-        request_timeout: seconds for a page, or until a watch is open.
-        watch_timeout: seconds; each watch lasts for this to twice as long, so that a fleet does not come back in step.
-        relist_period: seconds between two complete lists, give or take 10 %; None for no such lists.
-        name: for log lines and errors; the resource by default.
+        source: The source to list and watch.
+        store: The store to write to.
+        connection: Records every contact and failure, for `Health`.
+        recorder: Counts the requests, for metrics.
+        initial_list: `list` for ordinary lists, or `stream` or `auto` for streaming lists.
+        consistent_first_list: If False, the server may serve the first list from its watch cache, which may lag.
+        backoff: The delays after failures.
+        limiter: The rate limit that applies to all requests.
+        rng: Returns a random float in [0, 1) for jitter.
+        request_timeout: The number of seconds allowed for one page, or for opening a watch.
+        watch_timeout: Each watch lasts between this number of seconds and twice as long, so that many clients do not
+            reconnect at the same time.
+        relist_period: The number of seconds between periodic lists, with 10 % of jitter, or None for no periodic
+            lists.
+        name: The name in log lines and errors. It defaults to the resource.
     """
 
     def __init__(
@@ -165,19 +178,20 @@ class Reflector(Generic[T]):
         self._slow_call = SlowCallWarning(self._state.name, source.resource)
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
-        self._watch_has_failed = False  # since the last healthy one
+        self._watch_has_failed = False  # whether a watch has failed since the last healthy watch
         self._logged_causes: list[tuple[object, ...]] = []
-        # A list that is wanted although nothing is wrong: when, the callers that wait for it, the watch to interrupt.
+        # The state of requested and periodic relists: when the next one is due, the callers that wait for it, and the
+        # open watch that must be interrupted for it.
         self._relist_at = math.inf
         self._waiting: list[asyncio.Future[None]] = []
         self._open_watch: IdleTimeout | None = None
         self._stopped = False
 
     async def relist(self) -> None:
-        """Ask for the newest state as soon as the limiter allows; returns when it is published.
+        """List the most recent state as soon as the rate limiter allows, and return once that list is in the store.
 
         Raises:
-            InformerError: the informer stopped before.
+            InformerError: The informer stopped before the list was complete.
         """
         if self._stopped:
             raise InformerError("the informer has stopped; it lists no more")
@@ -192,24 +206,27 @@ class Reflector(Generic[T]):
             self._open_watch.interrupt()
 
     def reconnect(self, *, silent_for: float) -> None:
-        """Open the watch again where it is, without a list, if nothing has come for so many seconds."""
+        """Reopen the watch at its current version, without a list, if it has been silent for `silent_for` seconds."""
         watch = self._open_watch
         if watch is not None and asyncio.get_running_loop().time() - watch.last_heard >= silent_for:
             watch.interrupt()
 
     def retry_now(self) -> None:
-        """End the current backoff, unless the server has asked for it: the caller knows that the server is back."""
+        """End the current backoff, because the caller knows that the server is back. A delay that the server requested
+        is kept.
+        """
         self._backoff.interrupt()
 
     async def run(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
-        """Run until cancelled.
+        """List and watch until cancelled.
 
         Args:
-            is_stopping: Returns True once the informer is being stopped, in case the source suppresses the cancellation.
+            is_stopping: Returns True once the informer is being stopped, in case the source suppresses the
+                cancellation.
 
         Raises:
-            Exception: the store raised it, or it is a bug. After any other error of the source, the reflector tries
-                again.
+            Exception: The store raised an exception, or the source raised one of `BUGS`. All other errors are
+                retried.
         """
         clock = asyncio.get_running_loop().time
         try:
@@ -225,15 +242,17 @@ class Reflector(Generic[T]):
             self.end()
 
     def end(self) -> None:
-        """Wake the callers that wait for a list: there will be none. For a task that was cancelled before it began `run`."""
+        """Fail all pending `relist` calls. The informer also calls this, in case the task was cancelled before `run`
+        began.
+        """
         self._stopped = True
         for published in self._waiting:
             if not published.done():
                 published.set_exception(InformerError("the informer stopped before it could list again"))
-                published.exception()  # or asyncio logs it when the caller has given up
+                published.exception()  # marks it as retrieved, so asyncio does not log it if the caller has left
 
     async def _request(self, phase: Phase, is_stopping: Callable[[], bool]) -> None:
-        """Send one request, and wait if it fails."""
+        """Send one request, and back off if it fails."""
         self._phase = phase
         error = await self._send(phase)
         if is_stopping():
@@ -246,11 +265,11 @@ class Reflector(Generic[T]):
             self._schedule_relist()
         if not at_once:
             await self._back_off(error)
-        elif self._state.overdue and not self._state.must_list:  # a watch follows, which must not pass for `live`
+        elif self._state.overdue and not self._state.must_list:  # the next watch must not be reported as `live`
             self._connection.failed(error)
 
     async def _send(self, phase: Phase) -> Exception | None:
-        """Send one request. Returns its error, if another attempt may succeed."""
+        """Send one request. Return its error if the error can be retried, or None on success."""
         try:
             match phase:
                 case Phase.LIST:
@@ -263,7 +282,7 @@ class Reflector(Generic[T]):
             task = asyncio.current_task()
             if task is None or task.cancelling():
                 raise
-            # This task was not cancelled, only what it waited for: a client that is closed cancels its requests.
+            # Only the awaited request was cancelled, not this task. That happens when the API client is closed.
             message = f"{phase.verb} {self._state.name}: the request was cancelled by its client"
             return ApiError(message, reason="Cancelled")
         except BUGS:
@@ -275,10 +294,10 @@ class Reflector(Generic[T]):
         return None
 
     def _schedule_relist(self) -> None:
-        """Set when a watch has to give way to the next list."""
+        """Set the time at which the watch is interrupted for the next list."""
         state = self._state
         self._waiting = [published for published in self._waiting if not published.cancelled()]
-        if self._waiting:  # they asked during this list, and it may have been too early for them
+        if self._waiting:  # these callers need a list that starts after their call and succeeds
             delay = RELIST_RETRY_SECONDS if state.overdue else 0.0
         elif state.overdue:
             delay = min(state.unconfirmed_seconds, RELIST_RETRY_SECONDS * 2 ** min(state.failed_lists - 1, 10))
@@ -297,8 +316,10 @@ class Reflector(Generic[T]):
         await self._backoff.wait(delay, at_least=_requested_delay(error, delay))
 
     def _log_failure(self, error: Exception, failures: int, delay: float) -> None:
-        """Log the first failure and every tenth, since an hour of outage has about 80. In between, log one with another
-        cause than the last line, but no cause more than twice.
+        """Log the first failure and every tenth, because an hour of outage causes about 80 failures.
+
+        In between, a failure is logged if its cause differs from that of the previous line, but each cause at most
+        twice.
         """
         if failures == 1 or failures % 10 == 0:
             self._logged_causes.clear()
@@ -319,14 +340,14 @@ class Reflector(Generic[T]):
         )
 
     def _recovered(self) -> None:
-        """Note, and log, that what failed works again. No watch makes up for an overdue list."""
+        """Reset the failure count and log the recovery, unless a list is overdue or watches are still in doubt."""
         if not self._state.trusts_open_watch:
             return
         failures = self._connection.failures
         self._connection.recovered()
         self._failed_phase = None
         if failures:
-            _log.warning(  # as loud as the failures were
+            _log.warning(  # the same level as the failures, so that their end is visible too
                 "%s: the server answers again after %d failure%s",
                 self._state.name,
                 failures,
@@ -337,7 +358,7 @@ class Reflector(Generic[T]):
     # ------------------------------------------------------------------ LIST
 
     async def _fetch_and_publish(self, fetch: Awaitable[tuple[PendingList[T], str]]) -> None:
-        """Fetch a complete list and publish it. Callers that wait for one go on waiting if that fails."""
+        """Fetch a complete list and publish it to the store. If that fails, pending `relist` calls keep waiting."""
         waiting, self._waiting = self._waiting, []
         try:
             pending, version = await fetch
@@ -351,11 +372,11 @@ class Reflector(Generic[T]):
         self._schedule_relist()
 
     async def _fetch_list(self) -> tuple[PendingList[T], str]:
-        """Fetch all pages of one snapshot, and its version.
+        """Fetch all pages of one snapshot, and return them with the snapshot's version.
 
-        When the server has compacted the snapshot of a continue token, the LIST begins again: pages of two snapshots
-        must not be mixed, since deletes between them would be lost. The second time it asks for one answer, or frequent
-        compactions could stop every LIST.
+        If a continue token expires, the list starts again, because mixing pages of two snapshots would lose the
+        deletes between them. After a second expiry, the list is requested without pagination. Otherwise frequent
+        compactions could prevent every list from completing.
         """
         for options in (self._state.list_options(), ListOptions(resource_version="", limit=self._state.page_size)):
             try:
@@ -370,7 +391,7 @@ class Reflector(Generic[T]):
         versions: list[str] = []
 
         def add(item: Item[T] | Withheld) -> None:
-            try:  # as `store_errors()`, which would cost time for each object
+            try:  # `store_errors()` inlined, because a context manager per object is too slow
                 pending.add(item)
             except Exception as error:
                 raise StoreError from error
@@ -389,17 +410,18 @@ class Reflector(Generic[T]):
             raise
         finally:
             self._slow_call.cancel()
-        # An aggregated API may give later pages newer versions. A watch from there would miss changes of the first page.
+        # Use the first page's version. An aggregated API may give later pages newer versions, and a watch from there
+        # would miss changes to the objects of the first page.
         return pending, versions[0]
 
     async def _publish(self, pending: PendingList[T], version: str) -> None:
-        if not version:  # and no watch without a version: it would miss the deletes between the two
+        if not version:  # a watch without a version would miss deletes that happen after the list
             raise ApiError(f"list {self._state.name}: it has no resource version", reason="UnreadableAnswer")
         with store_errors():
             await pending.publish(version)
         self._state.on_list(version, asyncio.get_running_loop().time())
         self._connection.confirmed()
-        if self._failed_phase is not Phase.WATCH:  # else only a watch can tell
+        if self._failed_phase is not Phase.WATCH:  # if watches were failing, only a working watch counts as recovery
             self._recovered()
 
     async def _check_version(self) -> None:
@@ -411,7 +433,7 @@ class Reflector(Generic[T]):
     # ------------------------------------------------------------------ WATCH, and streaming lists
 
     async def _watch(self, *, stream: bool) -> None:
-        """Follow one connection of a watch."""
+        """Open one watch connection and process it until it ends. With `stream`, it starts with a streaming list."""
         state, idle, clock = self._state, IdleTimeout(), asyncio.get_running_loop().time
         renewing = state.renewing
         options = WatchOptions(
@@ -420,7 +442,7 @@ class Reflector(Generic[T]):
             send_initial_events=stream,
             request_timeout=self._request_timeout,
         )
-        silence: float | None = None  # after which it is renewed; never for a source without connections
+        silence: float | None = None  # seconds of silence before a renewal; None if the watch is not to be renewed
 
         def on_connection(other_watches: int) -> None:
             nonlocal silence
@@ -437,10 +459,11 @@ class Reflector(Generic[T]):
                     watch.heard = True
                     state.streams.on_opened()
                     await self._fetch_and_publish(self._stream_list(events, idle))
-                    self._phase = Phase.WATCH  # from here on an error is one of a watch, and no reason to list again
+                    self._phase = Phase.WATCH  # the list is complete, so later errors count as watch errors
                 if state.trusts_open_watch:
                     self._connection.watch_opened(renewed=renewing is not None)
-                if silence is not None and opened < watch.ends_at:  # a later connection is the last: it ends, or fails
+                # a connection opened after the watch's end time is not renewed again
+                if silence is not None and opened < watch.ends_at:
                     idle.suspect(after=silence, end_due=opened + options.timeout)
                 await self._follow(events, idle, watch, opened=opened, streamed=stream)
         if idle.cutoff is Cutoff.DEAD and self._phase is Phase.STREAM:
@@ -451,7 +474,7 @@ class Reflector(Generic[T]):
             raise ApiError(message, reason="Timeout")
 
     async def _stream_list(self, events: AsyncIterator[Event[T]], idle: IdleTimeout) -> tuple[PendingList[T], str]:
-        """Read a streaming list until the bookmark that marks it complete."""
+        """Collect the initial events of a streaming list, up to the bookmark that marks their end."""
         pending, time_slice = self._store.collect(), TimeSlice()
         idle.allow(self._stream_silence)
         async for event in events:
@@ -472,7 +495,7 @@ class Reflector(Generic[T]):
     async def _follow(
         self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord, *, opened: float, streamed: bool
     ) -> None:
-        """Apply changes until the connection ends, and report how it went."""
+        """Apply events until the connection ends, and then report the outcome to the state machine."""
         loop = asyncio.get_running_loop()
         healthy = loop.call_later(self._backoff.healthy_after, self._recover_if_healthy, opened)
         idle.interrupt_at(self._relist_at)
@@ -503,7 +526,7 @@ class Reflector(Generic[T]):
     async def _apply_changes(
         self, events: AsyncIterator[Event[T]], idle: IdleTimeout, watch: WatchRecord, *, confirms_from: float
     ) -> bool:
-        """Apply the events of one connection. Returns True if there were any."""
+        """Apply the events of one connection to the store. Return whether any event arrived."""
         store, state, connection, clock = self._store, self._state, self._connection, asyncio.get_running_loop().time
         time_slice, heard, moved = TimeSlice(), False, False
         async for event in events:
@@ -512,12 +535,12 @@ class Reflector(Generic[T]):
             if isinstance(event, Bookmark):
                 self._apply_bookmark(event, idle)
             else:
-                try:  # as `store_errors()`, which would cost time for each event
+                try:  # `store_errors()` inlined, because a context manager per event is too slow
                     store.apply(event)
                 except Exception as error:
                     raise StoreError from error
-                # A delete may carry the object's last version. A watch from there would repeat everything since
-                # (kubernetes#58545).
+                # A DELETED event may carry the object's last version, which is older than ours. A watch from that
+                # version would replay all events since then (kubernetes#58545).
                 if not isinstance(event, Deleted) or not is_older(event.resource_version, state.version):
                     state.advance(event.resource_version)
             if not moved and state.version != watch.version:
@@ -529,7 +552,8 @@ class Reflector(Generic[T]):
                     self._watch_works()
                 if moved or not state.overdue:
                     connection.confirmed(by_open_watch=True)
-            # Only now, when the handlers' tasks are due as well: a turn of its own would cost 20,000 instructions.
+            # Yield after applying the event, so that the handlers run in the same turn of the event loop. An extra turn
+            # would cost 20,000 CPU instructions.
             if time_slice.expired():
                 await time_slice.yield_to_loop()
         return heard
@@ -541,7 +565,8 @@ class Reflector(Generic[T]):
     def _apply_bookmark(self, bookmark: Bookmark, idle: IdleTimeout) -> None:
         with store_errors():
             self._store.bookmark(bookmark)
-        # One that stands for an event, see `Bookmark`, says nothing about the server's bookmarks.
+        # A bookmark that replaces an unidentifiable object is synthetic, so it does not show that the server sends
+        # bookmarks.
         if bookmark.unidentifiable:
             self._state.advance(bookmark.resource_version)
         else:
@@ -550,22 +575,26 @@ class Reflector(Generic[T]):
             idle.bookmark()
 
     def _recover_if_healthy(self, opened: float) -> None:
-        """Forget the failures once a watch has lasted long enough."""
+        """Reset the backoff and the failure count if the watch that opened at `opened` has lasted long enough."""
         if self._backoff.survived(asyncio.get_running_loop().time() - opened):
             self._state.on_healthy()
             self._recovered()
-            if self._state.overdue and self._watch_has_failed:  # the list may have failed for the same reason
+            if self._state.overdue and self._watch_has_failed:  # watches work again, so the list may work too
                 self._relist_now()
             self._watch_has_failed = False
 
 
 class _TokenExpiredError(Exception):
-    """The server has compacted the snapshot of a continue token."""
+    """A continue token has expired, because the server has compacted its snapshot."""
 
 
 def describe(error: BaseException, resource: Resource) -> str:
-    """An error as one short line; for a sensitive resource without the text of foreign errors, which may quote it."""
-    if is_storage_error(error):  # the object may be in any namespace, whichever is followed
+    """Describe an error in one short line.
+
+    For a sensitive resource, the message of an exception from outside this library is omitted, because it may quote
+    an object.
+    """
+    if is_storage_error(error):  # the object may be in any namespace, not only the watched one
         command = f"python -m informer scan {resource}{' -A' * resource.namespaced}"
         return f"{error}; one stored object that the server cannot read may be the cause. To find it, run `{command}`"
     if isinstance(error, InformerError):
@@ -579,19 +608,21 @@ def describe(error: BaseException, resource: Resource) -> str:
 
 
 def _requested_delay(error: Exception, delay: float) -> float:
-    """The part of a delay that the server has asked for: its Retry-After, or all of it after a 429 without one."""
+    """Return the part of a backoff delay that the server requested: its Retry-After, or the whole delay for a bare 429."""
     if not isinstance(error, ApiError):
         return 0.0
     return min(delay, error.retry_after or (delay if error.status == 429 else 0.0))
 
 
 def _cause(error: Exception) -> tuple[object, ...]:
-    """The cause of a failure, for comparison: without the text, which may differ each time."""
+    """Return a comparable key for the cause of a failure. It omits the message, which may differ each time."""
     return type(error), getattr(error, "status", 0), getattr(error, "reason", ""), is_storage_error(error)
 
 
 def _outcome(error: Exception) -> str:
-    """The `outcome` label of a failed request: one of a few words and numbers, since each makes a series."""
+    """Return the `outcome` metric label of a failed request. It has few possible values, because each one creates a
+    series.
+    """
     if isinstance(error, ApiError):
         return str(error.status) if error.status else (error.reason or "error")
     return "timeout" if isinstance(error, TimeoutError) else "error"

@@ -1,12 +1,14 @@
-"""Decides which request comes next: the rules of list, watch and relist, without any input or output.
+"""The reflector's state machine: decides, without any I/O, whether to list or to watch next.
 
-The reflector sends a request, reports here how it ended (`on_list`, `on_version`, `on_watch_end`, `on_renewal`,
-`on_error`), and asks `next_phase` for the next one. No request is repeated for ever, whatever the cause of its failure:
+The reflector sends a request, reports its outcome here (`on_list`, `on_version`, `on_watch_end`, `on_renewal` or
+`on_error`), and asks `next_phase` for the next request. The rules ensure that no failing request is repeated
+unchanged forever:
 
-- As long as watches from our version work, they go on. When they fail, a LIST is tried; when that fails, a watch again.
-- When the server does not know our version any more, only a LIST can help. It asks in other ways until one succeeds.
-- When a list is due and fails, watches go on, but the list is overdue until one succeeds.
-- A watch that is renewed over another connection, see `Renewals`, is still one watch for these rules.
+- As long as watches from our `resourceVersion` work, the reflector keeps watching. If they keep failing, it tries a
+  list. If that list fails, it watches again.
+- If the server no longer knows our version, only a list can help. The list's options are varied until it succeeds.
+- If a list is due and fails, watching continues, but the list remains overdue until one succeeds.
+- A watch that is renewed over a new connection (see `Renewals`) counts as a single watch for these rules.
 """
 
 from __future__ import annotations
@@ -28,49 +30,55 @@ _log = logging.getLogger("informer.reflector")
 
 PAGE_SIZE = 500
 SHORT_WATCH_SECONDS = 1.0
-"""Seconds. Events that come sooner may be old ones, and an end may be a refusal (kubernetes#104171)."""
+"""Events within this time of opening a watch may be replays of old changes, and a watch that ends within it may really
+have been rejected (kubernetes#104171). Neither confirms that the cache is up to date.
+"""
 FAILED_WATCHES = 3
-"""So many watches in a row without a newer version lead to a LIST, and as many more to one of the newest state."""
+"""After this many consecutive watches without a newer version, the reflector lists. After twice as many, that list asks
+for the most recent state.
+"""
 UNCONFIRMED_SECONDS = 600.0
-"""Seconds after which a cache that requests have failed to confirm is listed. More often would hurt a server in trouble
-(kubernetes#97991)."""
+"""If failing requests leave the cache unconfirmed for this long, the reflector lists. Listing more often would add load
+to a struggling server (kubernetes#97991).
+"""
 SILENT_SECONDS = 299.0
-"""Seconds of watches in a row that brought nothing, not even a bookmark, after which the server's version is compared:
-the length of the shortest watch, or of several that ended early."""
+"""If consecutive watches deliver nothing for this long, not even a bookmark, the server's version is compared with
+ours. The value is just under the length of the shortest default watch.
+"""
 LIST_ATTEMPTS = 3
-"""LISTs that are tried before another watch, when watches probably cannot help."""
+"""The number of lists to try before watching again, in situations where a watch is unlikely to help."""
 SHORTEST_RENEWAL_SECONDS = 5.0
-"""Seconds that a renewed watch lasts at least, so that its end says something."""
+"""The minimum timeout of a renewed watch, so that it lasts long enough for its clean end to confirm the cache."""
 
 
 class Phase(enum.Enum):
-    """A kind of request."""
+    """The kind of request that the reflector sends."""
 
     LIST = "list"
     STREAM = "stream"
-    """A streaming list, which goes on as a watch."""
+    """A streaming list, which continues as a watch after its initial events."""
     WATCH = "watch"
     CHECK_VERSION = "check version"
-    """A LIST of one object, only for the server's version."""
+    """A list with `limit=1`, sent only to learn the server's current `resourceVersion`."""
 
     @property
     def verb(self) -> str:
-        """The verb of the request."""
+        """The Kubernetes API verb of the request."""
         return "watch" if self in {Phase.WATCH, Phase.STREAM} else "list"
 
 
 @define
 class WatchRecord:
-    """The record of one watch, over all of its connections.
+    """What is known about one watch, across all of its connections.
 
     Attributes:
-        version: where it began.
-        opened: when the server accepted it.
-        ends_at: when the server is to end it.
-        heard: anything came, bookmarks included.
-        confirmed_at: when the cache was last known to be up to date, if ever. Events right after the opening may be old
-            ones, and do not count.
-        clean: the server ended it as it should.
+        version: The `resourceVersion` that the watch started from.
+        opened: When the server accepted the watch.
+        ends_at: When the server is expected to end the watch.
+        heard: Whether any event has arrived, including a bookmark.
+        confirmed_at: When the watch last showed the cache to be up to date, or None. Events right after the opening
+            may be old, so they do not count.
+        clean: Whether the server ended the watch normally.
     """
 
     version: str
@@ -81,18 +89,23 @@ class WatchRecord:
     clean: bool = False
 
     def seconds_left(self, now: float) -> float:
-        """Return the length to ask for in a renewal. The end stays: only then does a proxy hand out what it holds back."""
+        """Return the timeout to request when this watch is renewed.
+
+        The original end time is kept, because a buffering proxy releases its events only when the watch ends.
+        """
         return max(SHORTEST_RENEWAL_SECONDS, self.ends_at - now)
 
 
 @define
 class StreamingLists:
-    """Decides whether complete lists are streamed. Two streams that end early, or three that fail in any way, lead to a
-    LIST. If that works, it is LIST from then on; if not, the server was away, and streams are tried again.
+    """Decides whether to use a streaming list or to fall back to an ordinary list.
+
+    Two streams that end early, or three that fail in any way, cause a fallback. If the ordinary list then succeeds,
+    streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried again.
 
     Attributes:
-        enabled: streams are wanted, and no LIST has worked where they failed.
-        problem: why the next complete list is a LIST instead; empty if it is not.
+        enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
+        problem: The reason for falling back for the next list, or an empty string if there is none.
     """
 
     enabled: bool
@@ -102,15 +115,15 @@ class StreamingLists:
 
     @property
     def usable(self) -> bool:
-        """True when the next complete list is to be a stream."""
+        """Whether the next complete list should be a streaming list."""
         return self.enabled and not self.problem
 
     def on_opened(self) -> None:
-        """Note that the server accepted a stream. `reset` follows once its list is complete."""
+        """Record that the server accepted a stream. The stream counts as unfinished until `reset` is called."""
         self._unfinished += 1
 
     def on_error(self, error: Exception) -> bool:
-        """Note that a stream failed. Returns True if the server cannot stream lists, so that a LIST may follow at once."""
+        """Record that a stream failed. Return True if the server cannot stream lists, so the fallback needs no backoff."""
         self._failed += 1
         status, reason = (error.status, error.reason) if isinstance(error, ApiError) else (0, "")
         if status in {400, 405, 422}:
@@ -120,39 +133,43 @@ class StreamingLists:
         elif self._unfinished >= 2:
             self.problem = "two streams ended before their list was complete"
         elif self._failed >= 3 or status in {403, 404, 500, 501}:
-            # An account may be allowed to list but not to watch, a gateway may not know watches, and a server may have
-            # a bug in streaming lists alone.
+            # RBAC may allow list but not watch, a gateway may not support watches, and a server may have a bug that
+            # affects only streaming lists.
             self.problem = f"streaming lists fail: {error}"
         return status in {400, 405, 422} or reason == "UnmarkedList"
 
     def reset(self) -> None:
-        """Forget the failures."""
+        """Clear the failure counts and the reason for a fallback."""
         self.problem = ""
         self._failed = self._unfinished = 0
 
 
 @define
 class ReflectorState:
-    """The state between two requests, and the rules that lead to the next one.
+    """The reflector's state between two requests, and the rules that choose the next request.
 
     Attributes:
-        name: the resource, for log lines.
-        streams: decides whether complete lists are streamed.
-        unconfirmed_seconds: seconds that a cache may stay unconfirmed while requests fail.
-        consistent_first_list: the first LIST asks for the newest state, not for whatever the server's cache has.
-        version: where the next watch begins; empty when only a LIST can tell.
-        synced: a complete list has been published.
-        require_latest: the next complete list must be the newest state, not "not older than `version`".
-        paged: there are too many objects for one answer, so later lists are pages of the newest state.
-        page_size: how many objects a page may have.
-        lists_due: complete lists to try before the next watch, although there is a version.
-        overdue: a list was due and has failed, and none has succeeded since. An open watch proves nothing then: a server
-            that cannot read one object accepts watches on a cache that stands still.
-        watches_in_doubt: watches were open and brought nothing, and the LIST in their place has failed. To open another
-            one proves nothing then, until it brings something.
-        failed_lists: LISTs that have failed in a row.
-        renewals: decides whether silent watches are renewed.
-        renewing: the watch that the next request continues.
+        name: The informer's name, for log lines.
+        streams: Decides whether to use streaming lists.
+        unconfirmed_seconds: How long failing requests may leave the cache unconfirmed before the reflector lists.
+        consistent_first_list: Whether the first list asks for the most recent state, instead of the server's cached
+            state.
+        version: The `resourceVersion` that the next watch starts from. If it is empty, a list must come first.
+        synced: Whether a complete list has been published to the store.
+        require_latest: Whether the next list must ask for the most recent state, instead of one not older than
+            `version`.
+        paged: Whether there are too many objects for one response. If so, later lists paginate through the most
+            recent state.
+        page_size: The maximum number of objects in a page.
+        lists_due: The number of lists to attempt before the next watch, even though `version` is known.
+        overdue: Whether a list was due and has failed, with no successful list since. An open watch then proves
+            nothing, because a server that cannot read a stored object still accepts watches on its frozen watch
+            cache.
+        watches_in_doubt: Whether recent watches opened but delivered nothing, and the list that replaced them failed
+            too. A new watch then proves nothing until it delivers an event.
+        failed_lists: The number of consecutive failed lists.
+        renewals: Decides whether silent watches are renewed.
+        renewing: The watch that the next request continues over a new connection, if any.
     """
 
     name: str
@@ -171,7 +188,8 @@ class ReflectorState:
     renewals: Renewals = field(factory=Renewals, init=False)
     renewing: WatchRecord | None = field(default=None, init=False)
 
-    # Whether watches work: failures since the cache was confirmed, and when that was or a LIST was last tried.
+    # These fields track whether watches work. `_failures` counts the failures since the cache was confirmed, and
+    # `_checked_at` is the time of that confirmation or of the last attempt to list.
     _failures: int = field(default=0, init=False)
     _checked_at: float = field(default=0.0, init=False)
     _failed_watches: int = field(default=0, init=False)
@@ -179,10 +197,10 @@ class ReflectorState:
     _failed_version: str = field(default="", init=False)
     _expired: int = field(default=0, init=False)
     _not_understood: bool = field(default=False, init=False)
-    # Whether the pages of a LIST work.
+    # These fields track whether pagination works.
     _pages: int = field(default=0, init=False)
     _failed_pages: int = field(default=0, init=False)
-    # Whether the server was restored.
+    # These fields help to detect a server that was restored from a backup.
     _sends_bookmarks: bool = field(default=False, init=False)
     _silent_seconds: float = field(default=0.0, init=False)
     _ended_cleanly: bool = field(default=False, init=False)
@@ -190,30 +208,31 @@ class ReflectorState:
     # ------------------------------------------------------------------ what comes next
 
     def next_phase(self, now: float) -> Phase:
-        """The next request."""
+        """Return the kind of request to send next."""
         if self.must_list:
             return Phase.STREAM if self.streams.usable else Phase.LIST
         if self.renewing is not None:
             return Phase.WATCH
         if self._watches_fail or (self._failures >= 2 and now - self._checked_at >= self.unconfirmed_seconds):
-            return Phase.LIST  # never by a stream, which is a watch as well
+            return Phase.LIST  # not a streaming list, because that is a watch too and would fail alike
         return Phase.CHECK_VERSION if self.silent else Phase.WATCH
 
     @property
     def must_list(self) -> bool:
-        """True when a complete list comes before any further watch."""
+        """Whether a complete list is required before the next watch."""
         return not self.version or self.lists_due > 0
 
     def list_options(self) -> ListOptions:
-        """The first request of a complete LIST.
+        """Return the options for the first page of a list.
 
-        No version, with a limit, for the newest state. After the first sync the last version seen will do, but only
-        without a limit: a limit beside a version means "exactly that version", which the store has already. Version `0`
-        (whatever is at hand) only on request, and only before the first sync: a stale watch cache can bring deleted
-        objects back (elastic/cloud-on-k8s#4956).
+        An empty version with a limit asks for the most recent state. After the first sync, any state not older than
+        the last seen version will do, but that request must not have a limit: with a limit, it would mean exactly
+        that version, which the store already has. Version `0` (any cached state) is used only if configured, and
+        only before the first sync, because a stale watch cache can resurrect deleted objects
+        (elastic/cloud-on-k8s#4956).
 
-        A form that fails is not repeated for ever: every third failure leads to a LIST of the newest state, and the
-        second that fails between its pages to one without pages.
+        Options that keep failing are varied. After every third failure, the list asks for the most recent state.
+        After two lists have failed between pages, the next list is not paginated.
         """
         limit = None if self._failed_pages >= 2 else self.page_size
         if self.require_latest or self.paged or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
@@ -224,44 +243,46 @@ class ReflectorState:
 
     @property
     def silent(self) -> bool:
-        """True when watches bring nothing, and the server has to be asked if it still knows our version.
+        """Whether watches have been silent for so long that the server's version must be compared with ours.
 
-        A server restored from a backup accepts our version, which lies in its future, and stays silent for hours
-        (kubernetes#107457). One that never sends bookmarks is silent anyhow.
+        A server that was restored from a backup accepts our version, which lies in its future, and then stays silent
+        for hours (kubernetes#107457). Silence means nothing if the server has never sent a bookmark.
         """
         return self._sends_bookmarks and self._silent_seconds >= SILENT_SECONDS
 
     @property
     def trusts_open_watch(self) -> bool:
-        """True when a watch that is merely open counts as a sign of health."""
+        """Whether a watch counts as a sign of health as soon as it is open, before it has delivered an event."""
         return not (self.overdue or self.watches_in_doubt)
 
     # ------------------------------------------------------------------ reports of the reflector
 
     def request_list(self, attempts: int) -> None:
-        """Have the newest state listed before the next watch, if one of so many attempts succeeds."""
+        """Require a list of the most recent state before the next watch. After `attempts` failed lists, watching
+        resumes.
+        """
         self.require_latest = True
         self.lists_due = max(self.lists_due, attempts)
         self.renewing = None
 
     def advance(self, version: str) -> None:
-        """Note the version up to which the store is complete; an empty one is ignored (kubernetes-client/python#819)."""
+        """Record the version that the store has reached. An empty version is ignored (kubernetes-client/python#819)."""
         if version:
             self.version = version
 
     def on_bookmark(self, version: str) -> None:
-        """Note a bookmark that the server sent."""
+        """Record a bookmark from the server."""
         self._sends_bookmarks = True
         self.advance(version)
 
     def on_page(self, *, more: bool) -> None:
-        """Note a page of a LIST; `more`: another one follows."""
+        """Record that a page of a list has arrived. `more` says whether another page follows."""
         self._pages += 1
         if more and not self.synced:
             self.paged = True
 
     def on_list(self, version: str, now: float) -> None:
-        """Note that a complete list is in the store."""
+        """Record that a complete list has been published to the store."""
         if self.streams.enabled and self.streams.problem:
             _log.warning("%s: %s; using LIST from now on", self.name, self.streams.problem)
             self.streams.enabled = False
@@ -274,10 +295,11 @@ class ReflectorState:
         self._confirmed(now)
 
     def on_version(self, theirs: str, now: float) -> bool:
-        """Compare the server's newest version. If it is lower than ours, the server was restored from a backup.
+        """Compare the server's current version with ours, and return whether the cache is confirmed.
 
-        Returns True if the cache is confirmed. The version alone cannot do that: it only lets the clean end of a silent
-        watch count.
+        If the server's version is lower, the server was restored from a backup, so a new list is required. Otherwise
+        the cache is confirmed only if the preceding silent watch ended cleanly; the version alone says nothing about
+        missed events.
         """
         self._silent_seconds = 0.0
         if is_older(theirs, self.version):
@@ -289,28 +311,35 @@ class ReflectorState:
         return self._ended_cleanly
 
     def on_watch_opened(self, seconds: float, now: float) -> WatchRecord:
-        """Note that the server accepted a watch of that length. Returns a new record, or that of the watch it continues."""
+        """Record that the server accepted a watch with a timeout of `seconds`.
+
+        Return a new record, or the existing record if this connection renews a watch.
+        """
         watch, self.renewing = self.renewing, None
         return watch or WatchRecord(self.version, now, ends_at=now + seconds)
 
     def on_renewal(self, watch: WatchRecord) -> None:
-        """Note that the connection of a watch was given up for its silence."""
+        """Record that a watch's connection was abandoned because it was silent, so the next request renews the watch."""
         self.renewing = watch
         self.renewals.on_renewal(self.version)
 
     def on_watch_end(self, watch: WatchRecord, now: float) -> bool:
-        """Note the end of a watch that was open. Returns True if that confirms the cache. After an error, `on_error` follows."""
+        """Record the end of a watch that was open, and return whether that end confirms the cache.
+
+        If the watch ended with an error, the reflector calls `on_error` afterwards.
+        """
         lasted = now - watch.opened
         self._silent_seconds = 0.0 if watch.heard else self._silent_seconds + lasted
         long = self._ended_cleanly = watch.clean and lasted >= SHORT_WATCH_SECONDS
         confirms = long and not self.silent
         if confirms:
-            watch.confirmed_at = now  # the server had nothing more to say
+            watch.confirmed_at = now  # a clean end means that the server had no more events to send
         if watch.confirmed_at is not None:
             self._failed_watches = 0
             self._confirmed(watch.confirmed_at)
         elif long or self.version != watch.version or (watch.clean and watch.heard):
-            # Progress, but perhaps only by old events, so that a LIST is due in the long run. `on_error` counts errors.
+            # The watch made progress, but possibly only by replaying old events. It counts as a failure, so that a list
+            # eventually follows. A watch that ended with an error is counted by `on_error` instead.
             self._failed_watches = 0
             self._failures += watch.clean
         else:
@@ -325,19 +354,19 @@ class ReflectorState:
         return confirms
 
     def on_healthy(self) -> None:
-        """Note that a watch has lasted long enough to prove the server healthy."""
+        """Record that a watch has lasted long enough to prove the server healthy."""
         self._expired = 0
         self._not_understood = False
 
     def on_error(self, phase: Phase, error: Exception, now: float) -> bool:
-        """Note that a request failed. Returns True if the next one may follow without a delay."""
+        """Record that a request failed. Return True if the next request may be sent without backoff."""
         if phase is Phase.WATCH:
             self._on_watch_error(error, now)
         status = error.status if isinstance(error, ApiError) else 0
-        self._failures += status != 401  # a LIST would get 401 as well, with the same credentials
+        self._failures += status != 401  # a 401 is no reason to list: a list uses the same credentials
         if phase is not Phase.WATCH and (self.must_list or is_storage_error(error)):
             self.overdue = True
-            self.require_latest |= is_storage_error(error)  # the server's cache would answer with the past
+            self.require_latest |= is_storage_error(error)  # the server's watch cache would return an old state
         match phase:
             case Phase.LIST if isinstance(error, AnswerTooLargeError):
                 return self._on_too_large(now)
@@ -347,17 +376,18 @@ class ReflectorState:
                 self.lists_due = max(0, self.lists_due - 1)
                 if self.streams.on_error(error):
                     return True
-            case Phase.CHECK_VERSION:  # watch on: the account may be allowed to watch but not to list
+            case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list
                 self._silent_seconds = 0.0
         if isinstance(error, ApiError) and (error.expired or error.version_too_large):
-            # Without a delay only the first time: a LIST and a 410 can follow each other for ever.
+            # Skip the backoff only the first time, because a list and a 410 could otherwise alternate in a hot loop.
             self._forget_version()
             self._expired += 1
             return self._expired == 1
         if status == 404:
-            self._forget_version()  # the kind was removed, and its versions will start anew
+            self._forget_version()  # the resource was uninstalled; after a reinstall, our version may mean nothing
         elif phase is Phase.WATCH and status in {400, 422} and not self._not_understood:
-            # The server cannot read our version, or no watch at all: then it refuses that of a new LIST as well.
+            # The server may be unable to parse our version, so list for a new one. Do that only once, because a server
+            # that rejects all watches would reject the new version too.
             self._not_understood = True
             self._forget_version()
         return False
@@ -370,12 +400,12 @@ class ReflectorState:
         self.watches_in_doubt = False
 
     def _forget_version(self) -> None:
-        """Ask for a new list, since the server does not know our version; until then the store stays as it is."""
+        """Require a new list, because the server does not know our version. The store keeps its content until then."""
         self.version = ""
         self.require_latest = True
 
     def _on_watch_error(self, error: Exception, now: float) -> None:
-        if self.renewing is not None:  # it could not be opened again
+        if self.renewing is not None:  # the renewal failed to connect, which ends the watch
             self.on_watch_end(self.renewing, now)
             self.renewing = None
         self.renewals.on_error(self.version, now, expired=isinstance(error, ApiError) and error.expired)
@@ -383,17 +413,22 @@ class ReflectorState:
             self._on_lost_event()
 
     def _on_lost_event(self) -> None:
-        """Ask for a list, since an event was lost, and another watch from the same version would lose it again. If a
-        list has led back to this version, it came from a watch cache that lags, and the newest state is asked for.
+        """Require a list, because an event was lost and another watch from the same version would lose it again.
+
+        If an event was lost at this same version before, the previous list came from a lagging watch cache, so the
+        next list asks for the most recent state.
         """
         self.lists_due = LIST_ATTEMPTS
         self.require_latest |= self.version == self._failed_version
         self._failed_version = self.version
 
     def _on_too_large(self, now: float) -> bool:
-        """Ask for less in one answer. Returns True the first time, when the next LIST may follow at once."""
+        """React to an oversized response by paginating, or by shrinking the pages.
+
+        Return True if this switched pagination on, in which case the next list needs no backoff.
+        """
         if self.list_options() == ListOptions(resource_version="", limit=self.page_size):
-            self.page_size = max(1, self.page_size // 4)  # some kinds have a megabyte per object
+            self.page_size = max(1, self.page_size // 4)  # an object can be a megabyte large
         self._on_failed_list(now)
         self._failed_pages = 0
         first, self.paged = not self.paged, True
@@ -407,11 +442,11 @@ class ReflectorState:
         self.failed_lists += 1
         self._failed_pages = self._failed_pages + 1 if self._pages else 0
         self._pages = 0
-        self.streams.reset()  # the server is away, which says nothing about them
+        self.streams.reset()  # ordinary lists fail too, so streaming was not the cause
 
 
 def _lost_event(error: Exception) -> bool:
-    """True when another watch from this version would fail at the same event."""
+    """Return whether another watch from the same version would fail at the same event."""
     return isinstance(error, StreamBrokenError | ItemTooLargeError) or (
         isinstance(error, ApiError) and error.reason == "StorageReadError"
     )

@@ -1,7 +1,7 @@
-"""Decides whether a silent watch is renewed: continued over a new connection, from the same version and until the same end.
+"""Decides whether a silent watch is renewed, which means reconnecting it with the same version and the same end time.
 
-That finds a connection that has died in silence, for one request. With two kinds of server it would cost lists instead,
-which the open watch does not need, so there it pauses.
+A renewal costs one request, and recovers from a connection that has died without an error. With two kinds of server,
+however, renewals would cause full relists that the open watch does not need, so they are paused for those servers.
 """
 
 from __future__ import annotations
@@ -13,16 +13,20 @@ from attrs import define, field
 PAUSE_SECONDS = 3600.0
 _ON_TIME_SECONDS = 2.0
 _BOOKMARK_SECONDS = 300.0
-"""A server whose last bookmark is older than this sends none."""
+"""If the last bookmark is older than this, the server is assumed to send no bookmarks."""
 
 
 @define
 class Renewals:
-    """The rules, without any input or output.
+    """The rules for pausing renewals, without any I/O.
 
-    - Without bookmarks our version ages during a silence, and the server may forget it, as it does for Events.
-    - A server may ignore `timeoutSeconds` and end each connection after a time of its own, which no renewed one reaches.
-      So after a watch that did not end, the next one keeps its connection, as a trial.
+    Renewals pause for an hour in two cases:
+
+    - The server sends no bookmarks, so our `resourceVersion` ages while the watch is silent. The server may compact
+      it, as it does for Events, and the renewed watch then fails with 410.
+    - The server ignores `timeoutSeconds` and ends each connection after a fixed time of its own, which a repeatedly
+      renewed watch never reaches. To detect that, the watch that follows a never-ending watch is not renewed, as a
+      trial.
     """
 
     _renewed_from: str | None = field(default=None, init=False)
@@ -31,29 +35,37 @@ class Renewals:
     _paused_until: float = field(default=-math.inf, init=False)
 
     def allowed(self, now: float) -> bool:
-        """True unless a watch that opens now has to keep its connection."""
+        """Return whether a watch that opens now may be renewed."""
         return not self._on_trial and now >= self._paused_until
 
     def on_bookmark(self, now: float) -> None:
-        """Note a bookmark. While they come, only a dead connection lets our version expire, and the list is needed."""
+        """Record a bookmark. While bookmarks arrive, our version expires only on a dead connection, so a 410 is no
+        reason to pause.
+        """
         self._bookmark_at = now
 
     def on_renewal(self, version: str) -> None:
-        """Note that a watch is renewed from this version."""
+        """Record that a watch is being renewed from `version`."""
         self._renewed_from = version
 
     def on_clean_end(self, due: float, now: float) -> None:
-        """Note that the server ended a watch, which it was asked to do at `due`."""
+        """Record that the server ended a watch that was due at `due`. Pause renewals if a trial watch ended at another
+        time.
+        """
         if self._on_trial and abs(now - due) > _ON_TIME_SECONDS:
             self._paused_until = now + PAUSE_SECONDS
         self._renewed_from, self._on_trial = None, False
 
     def on_broken_end(self, *, first_without_end: bool) -> None:
-        """Note that a watch broke, or was given up; `first_without_end`: unlike the one before, it was silent and never ended."""
+        """Record that a watch failed or was abandoned.
+
+        If it was the first watch in a row to stay silent past its end time (`first_without_end`), the next watch is
+        a trial.
+        """
         self._on_trial = first_without_end
 
     def on_error(self, version: str, now: float, *, expired: bool) -> None:
-        """Note that a watch from this version failed; `expired`: because the server no longer knows it."""
+        """Record that a watch from `version` failed. Pause renewals if a renewal let that version expire (`expired`)."""
         costs_a_list = version == self._renewed_from or now < self._paused_until
         if expired and costs_a_list and now > self._bookmark_at + _BOOKMARK_SECONDS:
             self._paused_until = now + PAUSE_SECONDS

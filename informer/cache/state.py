@@ -1,7 +1,8 @@
-"""What readers see, also from other threads: objects, indexes and what is withheld; and the deltas between two states.
+"""The content of a cache (objects, indexes and quarantined objects), and the deltas that handlers get when it changes.
 
-A reader takes one reference to the current state and reads it with single dictionary operations, which other threads
-cannot interrupt; a relist builds a whole new state aside and swaps it in, so a reader sees all of it or nothing.
+Other threads may read the state without a lock. A reader takes one reference to the current `State` and uses single
+dict operations, which are atomic. A relist builds a separate new state and then swaps it in, so a reader sees either
+all of a relist or none of it.
 """
 
 from __future__ import annotations
@@ -26,10 +27,16 @@ T = TypeVar("T")
 
 
 class Delta(Struct, Generic[T], gc=False, eq=False):
-    """One change of one object, on its way to a handler. Not tracked by the cyclic collector, as a relist makes many.
+    """One change of one object, queued for a handler.
 
-    `was_withheld`: the object was good once, and withheld until this change. The store sets it on a delete, which is
-    then only for handlers that were told of the good state; a queue sets it on every change whose handler was.
+    The cyclic garbage collector does not track deltas, because a relist creates very many.
+
+    Attributes:
+        key: The object's key.
+        change: The notification for the handler.
+        was_withheld: Whether the object was valid once and was quarantined until this change. The store sets this on
+            a delete, which is then delivered only to handlers that saw the valid state. A handler's queue sets it on
+            any change if that handler saw the valid state.
     """
 
     key: str
@@ -37,13 +44,13 @@ class Delta(Struct, Generic[T], gc=False, eq=False):
     was_withheld: bool = False
 
 
-# The changes of a complete list, by their type, in the order in which handlers are told.
+# The deltas of a complete list, grouped by type of change, in the order in which handlers receive them.
 ListDeltas: TypeAlias = Mapping[type, Sequence[Delta[T]]]
 
 
 @define(eq=False)
 class QuarantinedItem(Generic[T]):
-    """A withheld object, and the last good state of it that the store had."""
+    """A quarantined object, and its last valid state if the store ever had one."""
 
     withheld: Withheld
     last_good: Item[T] | None
@@ -51,16 +58,16 @@ class QuarantinedItem(Generic[T]):
 
 @define(eq=False)
 class State(Generic[T]):
-    """Everything a reader may look at; replaced as a whole by a relist.
+    """Everything that readers can see. A relist replaces the whole state.
 
     Attributes:
-        items: the good objects, by key.
-        quarantined: the withheld ones, by key.
-        namespaces: the good objects of each namespace, by key.
-        indexes: by name.
-        unidentifiable: objects without a usable key.
-        moves: how often an object went from `items` to `quarantined` or back. A reader in another thread that finds a
-            key in neither looks again if one has.
+        items: The valid objects, by key.
+        quarantined: The quarantined objects, by key.
+        namespaces: The valid objects, by namespace and then by key.
+        indexes: The indexes, by name.
+        unidentifiable: The number of objects that had no usable key.
+        moves: Counts the moves of objects between `items` and `quarantined`. If a reader in another thread finds a
+            key in neither dict and this counter has changed meanwhile, the reader looks again.
     """
 
     items: dict[str, Item[T]] = field(factory=dict)
@@ -71,12 +78,12 @@ class State(Generic[T]):
     moves: int = 0
 
     def get(self, key: str) -> Item[T] | QuarantinedItem[T] | None:
-        """The object under a key, good or withheld; None when there is none."""
+        """Return the valid or quarantined object with this key, or None if there is none."""
         item = self.items.get(key)
         return self.quarantined.get(key) if item is None else item
 
     def put(self, item: Item[T]) -> None:
-        """Store an object in place of an older one."""
+        """Store and index a valid object, replacing any previous object with its key."""
         key = item.key
         self.items[key] = item
         namespace = key.rpartition("/")[0]
@@ -89,7 +96,7 @@ class State(Generic[T]):
                 index.put(item)
 
     def drop(self, key: str) -> None:
-        """Remove an object; nothing happens when there is none."""
+        """Remove a valid object from the store and its indexes. This is a no-op if the key is absent."""
         if self.items.pop(key, None) is None:
             return
         namespace = key.rpartition("/")[0]
@@ -101,7 +108,7 @@ class State(Generic[T]):
             index.drop(key)
 
     def apply(self, event: Item[T] | Withheld | Deleted[T]) -> Sequence[Delta[T]]:
-        """Apply one event of a watch, and return what it means for handlers. O(1) per index."""
+        """Apply one watch event and return the deltas for the handlers. The cost is O(1) per index."""
         key = event.key
         old, quarantined = self.items.get(key), self.quarantined.get(key)
         before = quarantined if old is None else old
@@ -113,7 +120,7 @@ class State(Generic[T]):
                 self.moves += 1
                 del self.quarantined[key]
         elif isinstance(event, Withheld):
-            # Put first, then remove: no thread may find it absent for a moment.
+            # Add to `quarantined` before removing from `items`, so that no other thread ever finds the object absent.
             self.quarantined[key] = QuarantinedItem(event, last_good(before, event))
             self.moves += 1
             self.drop(key)
@@ -126,16 +133,16 @@ class State(Generic[T]):
 
 @define(eq=False)
 class IndexData(Generic[T]):
-    """The objects of a store by the values that a user's function has for them.
+    """One index: the store's objects, grouped by the values that the user's index function returns for them.
 
     Attributes:
-        name: of the index, for log lines.
-        values: the user's function.
-        errors: where its errors are logged.
-        complete: every object of the store has been looked at.
-        buckets: value to key to object.
-        by_key: key to values.
-        failed: key to the version whose failure was counted.
+        name: The index's name, for log lines.
+        values: The user's index function.
+        errors: Logs the exceptions of that function.
+        complete: Whether the initial pass over the store's objects has finished.
+        buckets: The objects, by index value and then by key.
+        by_key: The index values of each key.
+        failed: The keys for which the function raised, each with the version whose failure was already reported.
     """
 
     name: str
@@ -147,25 +154,27 @@ class IndexData(Generic[T]):
     failed: dict[str, str] = field(factory=dict)
 
     def empty_copy(self) -> IndexData[T]:
-        """The same index over nothing."""
+        """Return an index with the same function and no objects. It remembers which failures were already reported."""
         return IndexData(self.name, self.values, self.errors, failed=self.failed.copy())
 
     def put(self, item: Item[T]) -> None:
-        """Put an object under its values, and under no others."""
+        """Index an object under its current values, and remove it from its previous ones."""
         key = item.key
         try:
             found = _strings(self.name, self.values(item.object))
         except Exception as error:  # noqa: BLE001 - a user's function may raise anything, and it is logged
-            # Stored and unindexed: a bug in one index function must not take an object from every reader.
+            # The object stays in the store but not in this index. A bug in one index function must not hide the object
+            # from all other readers.
             logged = self.failed.get(key)
-            self.failed[key] = item.resource_version  # first, so that other threads never miss the object unawares
+            # first, so that a `require_complete` read in another thread raises
+            self.failed[key] = item.resource_version
             self._unindex(key)
             if logged != item.resource_version:
                 message = "index %r cannot be computed for %s; the object is under no value of it"
                 self.errors.error(error, message, self.name, key, extra={"key": key})
             return
         before = self.by_key.get(key, ())
-        # Put first, then remove: another thread must at all times find an object under a value that it keeps.
+        # Add before removing, so that another thread always finds the object under a value that it keeps.
         for value in found:
             self.buckets.setdefault(value, {})[key] = item
         for value in before:
@@ -179,7 +188,7 @@ class IndexData(Generic[T]):
             self.failed.pop(key, None)
 
     def drop(self, key: str) -> None:
-        """Remove an object."""
+        """Remove an object from the index."""
         self._unindex(key)
         self.failed.pop(key, None)
 
@@ -190,21 +199,22 @@ class IndexData(Generic[T]):
     def _leave(self, value: str, key: str) -> None:
         bucket = self.buckets.get(value)
         if bucket is not None and bucket.pop(key, None) is not None and not bucket:
-            del self.buckets[value]  # an empty bucket goes too (kubernetes#84959)
+            del self.buckets[value]  # empty buckets would leak memory (kubernetes#84959)
 
 
 def _strings(index: str, found: Any) -> tuple[str, ...]:
-    """The values that an index function has returned; None stands for no value.
+    """Validate the result of an index function and return it as a tuple. None means no values.
 
     Raises:
-        TypeError: something else. No text is quoted: it is logged, and may be a Secret's.
+        TypeError: The result is not a collection of strings. The message quotes no string, because it is logged and
+            the string may come from a Secret.
     """
     if found is None:
         return ()
     wanted = f"the function of index {index!r} returns a list of strings"
     if isinstance(found, str):
         raise TypeError(f"{wanted}, not a string; write [value]")
-    if isinstance(found, Mapping):  # kopf's {value: result}, whose results would be lost
+    if isinstance(found, Mapping):  # kopf's indexes return {value: result}; the results would be lost here
         raise TypeError(f"{wanted}, not a dict; an object is found as a whole, so write [value]")
     values = tuple(found)
     for value in values:
@@ -215,11 +225,12 @@ def _strings(index: str, found: Any) -> tuple[str, ...]:
 
 
 class StorePendingList(Generic[T]):
-    """A list that is still coming: its pages are collected aside, then published together or not at all.
+    """A list whose pages are still arriving. They are collected separately, and published either together or not at
+    all.
 
     Args:
-        old: the state that it will replace.
-        publish: called with the complete list and its resource version.
+        old: The state that the list will replace.
+        publish: Called with this object and the list's `resourceVersion` when the list is complete.
     """
 
     def __init__(self, old: State[T], publish: Callable[[StorePendingList[T], str], Awaitable[None]]) -> None:
@@ -229,7 +240,9 @@ class StorePendingList(Generic[T]):
         self.unidentifiable = 0
 
     def add(self, event: Item[T] | Withheld) -> None:
-        """Add one object. An unchanged one is replaced by the stored one, so that a relist does not double the memory."""
+        """Add one object. If it is unchanged, the stored instance is reused, so that a relist does not double the
+        memory.
+        """
         key = event.key
         old = self._old.items.get(key)
         if old is not None and isinstance(event, Item) and same_object(old, event) and unchanged(old, event):
@@ -237,20 +250,23 @@ class StorePendingList(Generic[T]):
         self._found[key] = event
 
     def discard(self, key: str) -> None:
-        """Remove an object that was deleted while the list was still coming (streaming lists)."""
+        """Remove an object that was deleted during the initial events of a streaming list."""
         self._found.pop(key, None)
 
     async def publish(self, resource_version: str) -> None:
-        """Replace the store's content: the list is complete."""
+        """Replace the store's content with this list, which is now complete."""
         await self._publish(self, resource_version)
 
     async def build(self, time_slice: TimeSlice, *, initial: bool) -> tuple[State[T], dict[type, list[Delta[T]]]]:
-        """Return the new state and what it means for handlers; built in slices, while readers have the old one.
+        """Return the new state and the deltas for the handlers. The work is done in time slices, while readers use the
+        old state.
 
-        The collected dict becomes that of the new state: to copy or release 100,000 references at once takes milliseconds.
+        The dict of collected objects is reused as the new state's `items`, because copying or freeing 100,000
+        references at once would block the event loop for milliseconds.
         """
         old, found = self._old, self._found
-        self._old, self._found = State(), {}  # the store releases the old objects, in slices
+        # drop these references, so that the store can free the old objects in slices
+        self._old, self._found = State(), {}
         new: State[T] = State(cast("dict[str, Item[T]]", found), unidentifiable=self.unidentifiable)
         new.indexes = {name: index.empty_copy() for name, index in old.indexes.items()}
         deltas: dict[type, list[Delta[T]]] = {Removed: [], Quarantined: [], Updated: [], Added: []}  # client-go's order
@@ -275,9 +291,9 @@ class StorePendingList(Generic[T]):
                 new.quarantined[key] = QuarantinedItem(event, last_good(before, event))
             for delta in compute_deltas(before, event):
                 deltas[type(delta.change)].append(delta)
-        for key in new.quarantined:  # which leaves only items, as the cast says
+        for key in new.quarantined:  # afterwards `found` holds only Items, as the cast above claims
             del found[key]
-        while late := old.indexes.keys() - new.indexes.keys():  # added while this was being built
+        while late := old.indexes.keys() - new.indexes.keys():  # indexes that were added while this method was yielding
             indexes = {name: old.indexes[name].empty_copy() for name in late}
             for item in new.items.values():
                 if time_slice.expired():
@@ -293,12 +309,14 @@ class StorePendingList(Generic[T]):
 def compute_deltas(
     before: Item[T] | QuarantinedItem[T] | None, event: Item[T] | Withheld | Deleted[T]
 ) -> tuple[Delta[T], ...]:
-    """Return what handlers are told, given what the store has under a key and what happens to it.
+    """Return the deltas for the handlers, given the store's current entry for a key and the event for that key.
 
-    Two objects that follow each other under one key never become one update (kubernetes#133565).
+    An object that was deleted and recreated under the same key yields a delete and an add, never an update
+    (kubernetes#133565).
     """
     key = event.key
-    # Nearly every event is an update. A `match` or a call would cost as much as the rest of it.
+    # Fast path for updates, which are nearly all events. The `match` below, or a function call, would double their
+    # cost.
     if isinstance(before, Item) and isinstance(event, Item) and (before.uid == event.uid or same_object(before, event)):
         if before.resource_version == event.resource_version and unchanged(before, event):
             return ()
@@ -331,14 +349,14 @@ def _arrival(event: Item[T] | Withheld) -> Change[T]:
 
 
 def _delete_of(key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
-    """The delete of a withheld object, for the handlers that were told of a good state of it."""
+    """Return the delete for a quarantined object. Only handlers that saw a valid state of the object receive it."""
     if before.last_good is None:
         return ()
     return (Delta(key, Removed(before.last_good.object, True), was_withheld=True),)
 
 
 def _means_the_same(before: Withheld, after: Withheld) -> bool:
-    """True when nothing has changed in a withheld object that a handler would act on."""
+    """Return whether two states of a quarantined object have the same problems, deletion timestamp and finalizers."""
     one, other = before.entry, after.entry
     return (
         one.problems == other.problems
@@ -348,7 +366,7 @@ def _means_the_same(before: Withheld, after: Withheld) -> bool:
 
 
 def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> Item[T] | None:
-    """The last good state of the object that is withheld now."""
+    """Return the last valid state of the object that `event` quarantines, or None if the store never had one."""
     match before:
         case Item() if same_object(before, event):
             return before
@@ -358,13 +376,15 @@ def last_good(before: Item[T] | QuarantinedItem[T] | None, event: Withheld) -> I
 
 
 def same_object(before: Item[T] | Withheld, event: Item[T] | Withheld | Deleted[T]) -> bool:
-    """False when both uids are known and differ: one object followed another under the same key."""
+    """Return False if both UIDs are known and differ, which means that the object was recreated under the same key."""
     return not (before.uid and event.uid) or before.uid == event.uid
 
 
 def unchanged(old: Item[T], new: Item[T]) -> bool:
-    """True when version and content are the same. Other content under the same version is a change, such as by a new
-    default in the CRD, or by a conversion webhook that was repaired.
+    """Return whether two items have the same version and the same content.
+
+    Content can change under the same version, for example through a new default in the CRD or a repaired conversion
+    webhook.
     """
     if not new.resource_version or old.resource_version != new.resource_version:
         return False
@@ -373,7 +393,7 @@ def unchanged(old: Item[T], new: Item[T]) -> bool:
         return same_content(one.raw, other.raw)
     if old.digest and old.digest == new.digest:
         return True
-    try:  # a gateway may have written the same value as another text
+    try:  # the digests may differ only because a gateway reformatted the JSON
         return old.labels == new.labels and bool(one == other)
     except Exception:  # noqa: BLE001 - a user's __eq__ that raises says nothing: take it for a change
         return False

@@ -1,4 +1,4 @@
-"""The one writer of a state, and the callers that wait for it."""
+"""`Cache`: applies the reflector's lists and events to the `State`, notifies the handlers, and wakes waiting callers."""
 
 from __future__ import annotations
 
@@ -21,28 +21,28 @@ _log = logging.getLogger("informer.store")
 
 T = TypeVar("T")
 
-# What metrics call the changes.
+# The `type` label of each kind of change in the metrics.
 _KINDS: Mapping[type, str] = {Added: "added", Updated: "updated", Removed: "removed", Quarantined: "quarantined"}
 
-# Objects that are released between two looks at the clock.
+# After a relist, the old objects are freed in batches of this size, and the time slice is checked between batches.
 _RELEASED_AT_ONCE = 100
-# Objects whose index is there when `add_index` returns, however busy the machine is.
+# With up to this many objects, a new index is always complete when `add_index` returns, however slow the machine is.
 _INDEXED_AT_ONCE = 100
 
 
 class Cache(Generic[T]):
-    """The store that a reflector writes to, and the handlers that hear of each change.
+    """The store that a reflector writes to. It passes each change on to the handlers.
 
-    Only the reflector's task writes, so every handler sees one order.
+    Only the reflector's task writes to it, so all handlers see the changes in the same order.
 
     Attributes:
-        state: what readers see.
-        handlers: those of the informer, which all its caches share.
-        awaited: handlers and reads of all namespaces wait for its first list, which has not come yet. They do not wait for a
-            namespace that is added to a running informer.
-        synced: a complete list was published; stays true.
-        ended: nothing will change any more.
-        version: the resource version up to which the store is complete.
+        state: The objects and indexes that readers see.
+        handlers: The informer's handlers, which all caches of that informer share.
+        awaited: Whether handlers and reads across all namespaces are still waiting for this cache's first list. They
+            never wait for a namespace that is added to a running informer.
+        synced: Whether a complete list has been published. It stays True afterwards.
+        ended: Whether the cache has stopped receiving changes for good.
+        version: The `resourceVersion` that the store has reached.
     """
 
     def __init__(self, handlers: HandlerRegistry[T] | None = None, *, awaited: bool = True) -> None:
@@ -59,11 +59,13 @@ class Cache(Generic[T]):
     # ------------------------------------------------------------------ what a reflector reports
 
     def collect(self) -> StorePendingList[T]:
-        """Begin a complete list."""
+        """Start collecting a new list."""
         return StorePendingList(self.state, self._publish)
 
     async def _publish(self, collected: StorePendingList[T], resource_version: str) -> None:
-        """Build the new state in slices, then replace the old one and tell the handlers, with no other task in between."""
+        """Build the new state in time slices, then swap it in and queue the handlers' changes without yielding in
+        between.
+        """
         state, deltas = await collected.build(TimeSlice(), initial=not self.synced)
         old, self.state = self.state, state
         self.synced = True
@@ -76,7 +78,8 @@ class Cache(Generic[T]):
         self._advance(resource_version)
         time_slice = TimeSlice(every=1)
         time_slice.begin()
-        # To release 100,000 objects at once takes tens of milliseconds. Other threads may still read the old state.
+        # Free the old objects in time slices, because freeing 100,000 at once blocks the event loop for tens of
+        # milliseconds. They are first collected in a list, because other threads may still be reading the old state.
         items = iter(old.items.values())
         replaced: list[Any] = []
         while some := [*islice(items, _RELEASED_AT_ONCE)]:
@@ -91,7 +94,7 @@ class Cache(Generic[T]):
                     await time_slice.yield_to_loop()
 
     def apply(self, event: Item[T] | Withheld | Deleted[T], /) -> None:
-        """Apply one change, and tell the handlers."""
+        """Apply one watch event to the store, and queue the resulting changes for the handlers."""
         deltas = self.state.apply(event)
         if deltas:
             self.handlers.put(deltas)
@@ -102,11 +105,11 @@ class Cache(Generic[T]):
         elif isinstance(event, Withheld):
             self.recorder.undecodable()
             self._advance(event.resource_version)
-        else:  # a delete may carry the object's last version, which is older than the cache (kubernetes#58545)
+        else:  # a DELETED event may carry a version that is older than the cache's (kubernetes#58545)
             self._advance("" if is_older(event.resource_version, self.version) else event.resource_version)
 
     def bookmark(self, bookmark: Bookmark, /) -> None:
-        """Note that the store is complete up to this version."""
+        """Record that the store is up to date as of the bookmark's version."""
         if bookmark.unidentifiable:
             self.state.unidentifiable += bookmark.unidentifiable
             self.recorder.undecodable(bookmark.unidentifiable)
@@ -128,10 +131,10 @@ class Cache(Generic[T]):
         sensitive: bool = False,
         tasks: BackgroundTasks | None = None,
     ) -> None:
-        """Add an index. It is complete at once for a small store; for a large one it is finished in slices, in one of `tasks`.
+        """Add an index. A small store is indexed at once, and a large one in time slices by a new task in `tasks`.
 
         Raises:
-            ValueError: there is one of that name.
+            ValueError: An index with this name already exists.
         """
         if name in self.state.indexes:
             raise ValueError(f"there is an index {name!r} already")
@@ -144,7 +147,7 @@ class Cache(Generic[T]):
                 return
 
     def _fill(self, index: IndexData[T]) -> Iterator[None]:
-        """Index one object at each step. Changes may come between the steps."""
+        """Index one object per step of the iterator. The store may change between two steps."""
         for item in [*self.state.items.values()]:
             if self.state.items.get(item.key) is item:  # otherwise a later change has indexed it already
                 index.put(item)
@@ -160,16 +163,16 @@ class Cache(Generic[T]):
 
     @property
     def readable(self) -> bool:
-        """Synced, and no index is still being built."""
+        """Whether the cache has synced and all indexes are built."""
         return self.synced and all(index.complete for index in [*self.state.indexes.values()])
 
     @property
     def complete(self) -> bool:
-        """Synced, nothing withheld, and no item without a usable key."""
+        """Whether the cache has synced, no object is quarantined, and every object had a usable key."""
         return self.synced and not self.state.quarantined and not self.state.unidentifiable
 
     async def resync(self) -> None:
-        """Tell every handler of every object again (client-go's resync; it asks the server nothing)."""
+        """Deliver every cached object to every handler again, like client-go's resync. No request is sent."""
         time_slice = TimeSlice()
         for key, item in [*self.state.items.items()]:
             current = self.state.items.get(key)
@@ -179,11 +182,13 @@ class Cache(Generic[T]):
                 await time_slice.yield_to_loop()
 
     def reached(self, version: int) -> bool:
-        """True when the store is at least at that version."""
+        """Return whether the store's `resourceVersion` is at least `version`."""
         return is_decimal(self.version) and int(self.version) >= version
 
     async def wait(self, condition: Callable[[], bool]) -> None:
-        """Return once the condition holds; it is checked at every change here, and may raise."""
+        """Wait until `condition()` is true. It is evaluated after every change of the cache, and its exceptions are
+        raised here.
+        """
         if condition():
             return
         done: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
@@ -198,7 +203,7 @@ class Cache(Generic[T]):
             raise error
 
     def wake(self) -> None:
-        """Check the conditions of all `wait` calls."""
+        """Evaluate the conditions of all pending `wait` calls, and wake those that are met."""
         for condition, done in [*self._waiting]:
             if done.done():
                 continue
@@ -206,11 +211,12 @@ class Cache(Generic[T]):
                 if condition():
                     done.set_result(None)
             except Exception as error:  # noqa: BLE001 - the caller's function may raise anything; `wait` raises it there
-                # Not `set_exception`: no future takes a StopIteration, as `next(…)` raises it.
+                # The error is passed as a result, because `set_exception` rejects StopIteration, which a condition that
+                # calls `next()` may raise.
                 done.set_result(error)
 
     def end(self) -> None:
-        """End the metrics and every `wait`."""
+        """Mark the cache as ended, remove its metric series, and let pending `wait` calls see that."""
         self.ended = True
         self.recorder.close()
         self.wake()

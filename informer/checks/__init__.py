@@ -1,7 +1,7 @@
-"""Conditions that an object must meet to be let into the cache: `from informer.checks import duration`.
+"""Checks that an object must pass before it enters the cache, such as `checks.duration("spec.timeout")`.
 
-To add one for a new format: its rule goes into `formats.py`, its function beside the others in `field_checks.py`, and its name into
-`KINDS` of `by_name.py` and `_leaf` of `cli/cel.py`, for `--check` and `rules`.
+To add a check for a new format, put its rule in `formats.py` and its public function in `field_checks.py`. Then add
+its name to `KINDS` in `by_name.py` for the `--check` flag, and to `cli/cel.py` for the `rules` command.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The changes of an object that handlers are told.
+"""The change notifications that handlers receive.
 
-One or two are made for each event, so they are Structs: these take a fifth of the time of a frozen attrs class, and the
-cyclic garbage collector ignores them as long as it ignores what they refer to, such as a `KubeObject`.
+Every watch event creates one or two of these, so they are msgspec Structs. A Struct is created in a fifth of the
+time of a frozen attrs class, and the cyclic garbage collector does not track it if it refers only to untracked
+values, such as a `KubeObject`.
 """
 
 from __future__ import annotations
@@ -16,14 +17,27 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Added(Struct, Generic[T_co], frozen=True):
-    """The object is new to this handler, or readable again. `initial`: it was there before the handler or the sync."""
+    """An object is new to this handler, or has recovered from quarantine.
+
+    Attributes:
+        object: The object.
+        initial: True if the object was in the informer's first list, or was already cached when the handler was
+            added.
+    """
 
     object: T_co
     initial: bool
 
 
 class Updated(Struct, Generic[T_co], frozen=True):
-    """The object changed. `resync`: it did not, but `resync_period` asks to look again (old is new)."""
+    """An object has changed, or is delivered again by a periodic resync.
+
+    Attributes:
+        old: The previous state.
+        new: The current state.
+        resync: True if `InformerOptions.resync_period` caused this notification. In that case nothing has changed,
+            and `old` is `new`.
+    """
 
     old: T_co
     new: T_co
@@ -31,10 +45,13 @@ class Updated(Struct, Generic[T_co], frozen=True):
 
 
 class Removed(Struct, Generic[T_co], frozen=True):
-    """The object was deleted, or left the selection.
+    """An object was deleted, or no longer matches the informer's selectors.
 
-    `final_state_unknown`: the last state was missed, `object` is the last one known (client-go's
-    DeletedFinalStateUnknown, without its separate type, which is easily forgotten).
+    Attributes:
+        object: The object's final state, or its last known state if `final_state_unknown` is True.
+        final_state_unknown: True if the informer did not receive a usable final state, for example because it missed
+            the DELETED event. This flag replaces client-go's separate `DeletedFinalStateUnknown` type, which
+            handlers easily overlook.
     """
 
     object: T_co
@@ -42,7 +59,12 @@ class Removed(Struct, Generic[T_co], frozen=True):
 
 
 class Quarantined(Struct, Generic[T_co], frozen=True):
-    """The object exists but cannot be read; it is in no list until it is fixed. `old`: what was cached until now."""
+    """An object still exists but is invalid, so it stays out of the cache until it is fixed.
+
+    Attributes:
+        old: The valid state that was cached until now, or None if the object was not in the cache.
+        entry: The object's identity, problems and fix commands.
+    """
 
     old: T_co | None
     entry: QuarantinedObject

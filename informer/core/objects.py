@@ -1,7 +1,7 @@
-"""`KubeObject`: a Kubernetes object as the immutable bytes that the server sent, decoded on demand.
+"""`KubeObject`: a Kubernetes object that is stored as the server's JSON bytes and decoded on demand.
 
-If every object of a large list were decoded, Python's cyclic garbage collector would take four fifths of the time. It
-ignores bytes.
+If every object of a large list were decoded into dicts, Python's cyclic garbage collector would take four fifths of
+the total time. The collector does not track bytes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from informer.codec.metadata import ObjectMeta, OwnerReference
 __all__ = ["KubeObject", "ObjectMeta", "OwnerReference", "content_digest", "describe_value", "make_key", "same_content"]
 
 
-# Attributes that other clients have, and what to write instead.
+# Attribute names that users know from other clients, mapped to the equivalent that the AttributeError suggests.
 _ELSEWHERE = {
     spelling: f"obj.metadata.{name}"
     for name, camel in zip(ObjectMeta.__struct_fields__, ObjectMeta.__struct_encode_fields__, strict=True)
@@ -34,18 +34,18 @@ _ELSEWHERE = {
 
 
 class KubeObject(Struct, gc=False, frozen=True, eq=False):
-    """An object in a cache: its JSON bytes and what identifies it. Equal when the bytes are equal.
+    """An immutable Kubernetes object, stored as JSON bytes together with the fields that identify it.
 
-    It reads like a dict: `obj["spec"]`, `"spec" in obj`, `dict(obj)`. Each read decodes anew, so that no reader sees
-    the changes of another.
+    Read it like a dict: `obj["spec"]`, `"spec" in obj`, `dict(obj)`. Each read decodes a new copy, so changing the
+    result affects neither the cache nor other readers. Two objects are equal if their bytes are equal.
 
     Attributes:
-        raw: the JSON text as the server sent it. Built-in kinds carry no `kind` and `apiVersion` inside a LIST
-            (kubernetes#3030); the resource knows them.
-        name: `metadata.name`.
-        namespace: `metadata.namespace`, empty when cluster-scoped.
-        uid: `metadata.uid`.
-        resource_version: `metadata.resourceVersion`, opaque.
+        raw: The JSON as the server sent it. Items in a list of a built-in kind have no `kind` and `apiVersion`
+            (kubernetes#3030); use the `Resource` for those.
+        name: The object's `metadata.name`.
+        namespace: The object's `metadata.namespace`, or an empty string if the object is cluster-scoped.
+        uid: The object's `metadata.uid`.
+        resource_version: The object's `metadata.resourceVersion`. Treat it as an opaque string.
     """
 
     raw: bytes
@@ -57,38 +57,44 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
 
     @classmethod
     def parse(cls, raw: bytes) -> Self:
-        """Make an object from its JSON text, as a test or a tool needs it.
+        """Create an object from its JSON, for example in a test or a custom source.
+
+        Args:
+            raw: The JSON of one object, encoded as UTF-8.
 
         Raises:
-            ValueError: the text is not JSON, or has no usable name.
+            ValueError: The bytes are not JSON, or the object has no usable name.
         """
         head = metadata.read_head(raw)
         if head is None and not (raw_json.text_problem(raw) or raw_json.json_problem(raw)):
-            head = metadata.read_head_tolerant(raw)  # as an informer reads it, such as with `labels: null`
+            head = metadata.read_head_tolerant(raw)  # tolerates malformed metadata, such as `labels: null`
         if head is None or not head.name:
             size = len(raw)
-            del raw  # it may be a Secret's, and some loggers print the local variables of a traceback
+            del raw  # the bytes may be a Secret, and some loggers print a traceback's local variables
             raise ValueError(f"no Kubernetes object with a name in {size} bytes")
         return cls(raw, head.name, head.namespace, head.uid, head.resource_version)
 
     @property
     def key(self) -> str:
-        """`namespace/name`, or `name` when cluster-scoped, as in client-go."""
+        """The cache key, as in client-go: `namespace/name`, or `name` for a cluster-scoped object."""
         return f"{self.namespace}/{self.name}" if self.namespace else self.name
 
     @property
     def metadata(self) -> ObjectMeta:
-        """Labels, annotations, owner references, finalizers and dates; decoded at first use, O(size), and kept."""
+        """The object's name, labels, annotations, owner references, finalizers and timestamps.
+
+        The metadata is decoded at the first access, in time proportional to the object's size, and is then cached.
+        """
         if self._metadata is None:
             force_setattr(self, "_metadata", metadata.read_metadata(self.raw))
         assert self._metadata is not None
         return self._metadata
 
     def to_dict(self) -> dict[str, Any]:
-        """The whole object as a new dict at each call, so that no reader sees the changes of another.
+        """Decode the whole object into a new dict, which the caller may change without affecting other readers.
 
         Raises:
-            ValueError: the bytes are not valid JSON.
+            ValueError: The bytes are not a valid JSON object.
         """
         value = raw_json.decode_json(self.raw)
         if not isinstance(value, dict):
@@ -96,16 +102,16 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
         return value
 
     def __getitem__(self, field: str) -> Any:
-        """One top-level member, decoded anew at each call; the others are skipped.
+        """Decode and return a new copy of one top-level field, without decoding the other fields.
 
         Raises:
-            KeyError: the object has no such member.
-            ValueError: the bytes are not valid JSON.
+            KeyError: The object has no such field.
+            ValueError: The bytes are not valid JSON.
         """
         return raw_json.decode_member(self.raw, field)
 
     def get(self, field: str, default: Any = None) -> Any:
-        """As `obj[field]`, with a default where the member is absent."""
+        """Return a new copy of the top-level field `field`, or `default` if the object has no such field."""
         try:
             return self[field]
         except KeyError:
@@ -120,22 +126,22 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
     def __contains__(self, field: object) -> bool:
         return field in raw_json.member_names(self.raw)
 
-    def __bool__(self) -> bool:  # else `if obj:` would count the members
+    def __bool__(self) -> bool:  # otherwise `if obj:` would call `__len__`, which scans the JSON
         return True
 
     def keys(self) -> KeysView[str]:
-        """The names of the top-level members."""
+        """Return the names of the top-level fields."""
         return self.to_dict().keys()
 
     def values(self) -> ValuesView[Any]:
-        """The top-level members, decoded anew."""
+        """Return newly decoded copies of the top-level fields."""
         return self.to_dict().values()
 
     def items(self) -> ItemsView[str, Any]:
-        """The top-level members with their names, decoded anew."""
+        """Return the names of the top-level fields, each with a newly decoded copy of its value."""
         return self.to_dict().items()
 
-    if not TYPE_CHECKING:  # a type checker refuses such an attribute by itself, and would then no longer
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would stop reporting misspelled attributes.
 
         def __getattr__(self, name: str) -> Any:
             raise AttributeError(
@@ -153,7 +159,7 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
     def __hash__(self) -> int:
         return hash(self.raw)
 
-    # It is immutable, so a copy is the object itself. A pickle leaves out what is decoded on demand.
+    # The object is immutable, so copying returns the object itself. A pickle omits the lazily decoded metadata.
 
     def __copy__(self) -> Self:
         return self
@@ -164,15 +170,16 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
     def __reduce__(self) -> tuple[type[Self], tuple[object, ...]]:
         return type(self), (self.raw, self.name, self.namespace, self.uid, self.resource_version)
 
-    # Without the bytes: a Secret must not reach a log by its repr, nor by Rich, which prints the fields of a Struct.
+    # Both representations omit the bytes, so that a Secret's data cannot reach a log through `repr` or through Rich.
 
     def __repr__(self) -> str:
         return f"KubeObject({self.key!r}, uid={self.uid!r}, resource_version={self.resource_version!r})"
 
-    def __rich_repr__(self) -> list[tuple[str, Any]]:  # a Struct's own would show every attribute
+    def __rich_repr__(self) -> list[tuple[str, Any]]:  # the Struct default would show every attribute
         return [("key", self.key), ("uid", self.uid), ("resource_version", self.resource_version)]
 
-    # Sentry and devtools would write out every member of a Mapping, Sentry for each local variable of a traceback.
+    # Without these hooks, Sentry and devtools would print every field of this Mapping, including a Secret's data.
+    # Sentry does that for each local variable of a traceback.
 
     def __sentry_repr__(self) -> str:
         return repr(self)
@@ -181,31 +188,35 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
         yield repr(self)
 
 
-Mapping.register(KubeObject)  # a Struct cannot inherit from it
+Mapping.register(KubeObject)  # registered, because a Struct cannot inherit from Mapping
 
 
 def describe_value(value: object) -> str:
-    """Return a text for logs that names a cached value and never shows what is in it.
+    """Describe a cached value for a log line without revealing its content.
 
-    The repr of what `decode` has made of a Secret would show all of it, so of such a value only the type is named.
+    A value that a `decode` function made from a Secret could show the secret data in its repr, so only its type is
+    named.
     """
     return repr(value) if value is None or isinstance(value, KubeObject) else f"<{type(value).__qualname__}>"
 
 
 def make_key(namespace: str, name: str) -> str:
-    """The key under which caches know an object: `namespace/name`, or `name` when cluster-scoped."""
+    """Return an object's cache key: `namespace/name`, or `name` for a cluster-scoped object."""
     return f"{namespace}/{name}" if namespace else name
 
 
 _TYPE_MEMBERS = frozenset({"kind", "apiVersion"})
-# The beginning of a built-in object in a watch event, which an item of a LIST does not have (kubernetes#3030).
+# The `kind` and `apiVersion` that a built-in object starts with in a watch event, but lacks in a list
+# (kubernetes#3030).
 _TYPE_META = re.compile(rb'\{"kind":"[^"]*","apiVersion":"[^"]*",')
 
 
 def same_content(one: bytes, other: bytes) -> bool:
-    """True when both are the same object, by LIST or by WATCH, however its JSON is written: a gateway may change the
-    order of members, spaces and escapes. `1`, `1.0` and `true` differ. O(size), and 100 times dearer when the bytes
-    differ.
+    """Return whether two JSON documents are the same object state, whether each came from a list or from a watch.
+
+    Field order, whitespace and escapes are ignored, because a gateway may rewrite them. `1`, `1.0` and `true` count
+    as different values. The cost is linear in the size, and about 100 times higher if the documents have to be
+    decoded.
     """
     if one == other:
         return True
@@ -224,6 +235,9 @@ def same_content(one: bytes, other: bytes) -> bool:
 
 
 def content_digest(raw: bytes) -> int:
-    """A hash of an object's text that is the same for a LIST and a WATCH, never 0, and good for this process only."""
+    """Return a nonzero hash of an object's JSON that is the same whether the object came from a list or from a watch.
+
+    The hash is valid only within this process.
+    """
     prefix = _TYPE_META.match(raw)
     return hash(raw[prefix.end() :] if prefix else raw[1:]) or 1

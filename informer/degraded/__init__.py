@@ -1,4 +1,4 @@
-"""Withholds bad objects, logs them with the command that helps, and lets them in once they are fixed."""
+"""Quarantines invalid objects, logs them with a fix command, and admits them to the cache once they are fixed."""
 
 from __future__ import annotations
 

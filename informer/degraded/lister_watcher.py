@@ -1,4 +1,10 @@
-"""Wraps a source and checks each object alone: a bad one is withheld and named, the others pass."""
+"""`DegradedListerWatcher`: wraps a source, passes on its valid objects, and quarantines the invalid ones.
+
+1. `_validate` runs the `Validator` on each object of a list or a watch.
+2. `_record` puts an invalid object into the `Quarantine`, and a `Withheld` marker replaces the object.
+3. The entry is cleared when the object is valid again (`_validate`), is deleted (`_deleted`), or is missing from a
+   complete list (`_complete`).
+"""
 
 from __future__ import annotations
 
@@ -40,20 +46,26 @@ T_co = TypeVar("T_co", covariant=True)
 
 _logger = logging.getLogger(__name__)
 
-# How many unfinished LISTs and pages to be asked for again are remembered.
+# The number of recent continue tokens for which the progress of their list is remembered.
 _UNFINISHED = 16
 
 
 @define
 class _ListSoFar:
-    """One LIST, or the first part of a streaming list, so far: its bad objects by key, and whether any was good."""
+    """The progress of one paginated list, or of the initial events of a streaming list.
+
+    Attributes:
+        mark: The value of `Quarantine.mark` when the list began.
+        withheld: The keys of the invalid objects in the list so far.
+        good: Whether the list has had a valid object so far.
+    """
 
     mark: int
     withheld: set[str] = field(factory=set)
     good: bool = False
 
     def add(self, item: Item[Any] | Withheld) -> None:
-        """Note one more."""
+        """Record one validated item of the list."""
         if isinstance(item, Withheld):
             self.withheld.add(item.key)
         else:
@@ -61,25 +73,29 @@ class _ListSoFar:
 
 
 class DegradedListerWatcher(Generic[T_co]):
-    """Wraps a source of objects so that a bad one does no harm to the others.
+    """A source that wraps another source and quarantines invalid objects, so that they cannot block the valid ones.
 
-    Every object is checked alone, in LIST pages and in watch events alike: all `checks`, then `decode`. A good one is passed
-    on decoded; a bad one goes into the quarantine and on as `Withheld`, so that a cache moves its version on and never
-    takes it for deleted. It costs no request, and no error of the server or the network is ever taken for bad data.
+    Each object in a list or a watch is validated separately, first by all `checks` and then by `decode`. A valid
+    object is passed on in decoded form. An invalid object is recorded in the quarantine and passed on as `Withheld`,
+    so the cache advances its `resourceVersion` and does not mistake the object for deleted. Every list validates the
+    quarantined objects again. The wrapper sends no requests of its own, and never treats a server or network error
+    as invalid data.
 
-    Deletions are applied unchecked. What the source itself withholds, because its bytes cannot be read, is recorded
-    too. `MemoryError` and what is no `Exception` pass through from `decode` and `checks`; a `RecursionError` is the object's.
+    Deletions are not validated. Objects that the wrapped source has already withheld, for example because their JSON
+    is malformed, are recorded in the quarantine too. Any `Exception` from a check or from `decode` quarantines the
+    object, including `RecursionError`; only `MemoryError` propagates.
 
     Args:
-        source: where objects come from; not another degraded wrapper.
-        decode: from the object to the value; synchronous. None passes the objects on as they are. An object for which it
-            returns None is withheld, since a `return` is missing there, mostly.
-        checks: see `informer.checks`.
-        quarantine: of this wrapper alone; None makes one.
+        source: The source to wrap. Its items must hold `KubeObject`s.
+        decode: A synchronous function that converts an object into the value to cache. If it raises, or returns None
+            (usually a forgotten `return`), the object is quarantined. By default, the `KubeObject` itself is cached.
+        checks: Functions that return an object's problems, such as those in `informer.checks`.
+        quarantine: The quarantine to fill, which no other wrapper may use. By default, a new one is created.
 
     Raises:
-        TypeError: a degraded wrapper over another, or a coroutine function as `decode` or check.
-        ValueError: the quarantine belongs to another wrapper; a check outside `metadata`, of objects that have nothing else.
+        TypeError: `source` is itself a `DegradedListerWatcher`, or `decode` or a check is a coroutine function.
+        ValueError: The quarantine belongs to another wrapper, or the source is metadata-only and a check reads a
+            field outside `metadata`.
     """
 
     @overload
@@ -124,42 +140,49 @@ class DegradedListerWatcher(Generic[T_co]):
         self._quarantine = Quarantine() if quarantine is None else quarantine
         self._bad = self._quarantine.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()
-        self._warned = False  # of paths that no object has
+        self._warned = False  # whether misspelled check paths have been looked for
 
     @property
     def resource(self) -> Resource:
-        """The resource to list and watch."""
+        """The resource that is listed and watched."""
         return self._source.resource
 
     @property
     def shard(self) -> Any:
-        """The source's `shard`; None when it has none."""
+        """The wrapped source's `shard`, or None if it has none."""
         return getattr(self._source, "shard", None)
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
-        """As the source's method of that name; None when it has none."""
+        """Return whether the wrapped source would serve an object with this namespace, labels and UID, or None if
+        unknown.
+        """
         selects = getattr(self._source, "selects", None)
         return None if selects is None else cast("bool | None", selects(namespace, labels, uid))
 
     @property
     def quarantine(self) -> Quarantine:
-        """The bad objects."""
+        """The objects that this wrapper has quarantined."""
         return self._quarantine
 
     async def list(self, options: ListOptions, /, *, on_item: OnItem[T_co] | None = None) -> Page[T_co]:
-        """One page, checked in slices of a few milliseconds; `on_item` as in `ApiListerWatcher.list`.
+        """Fetch and validate one page, yielding to the event loop every few milliseconds.
 
-        The last page of a LIST completes it: entries that it has not brought are gone. A LIST whose further pages are never
-        asked for changes nothing about the others, and neither does one that begins in the middle.
+        After the last page of a list, quarantine entries whose objects were not in the list are cleared as deleted.
+        No entries are cleared that way for a list that is abandoned, or whose first page this wrapper did not see.
+
+        Args:
+            options: The options to pass to the wrapped source.
+            on_item: If given, it is called with each validated item, and the returned page has no items.
 
         Raises:
-            TooManyBadObjectsError: at the end of a LIST, more than `max_entries` objects are bad.
-            ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
+            TooManyBadObjectsError: At the end of a list, the quarantine has more than `max_entries` objects.
+            TypeError: The source produced something other than items that hold `KubeObject`s.
+            ApiError, OSError, TimeoutError, aiohttp.ClientError: The wrapped source failed.
         """
         if options.continue_token:
             so_far = self._unfinished.get(options.continue_token)
         else:
-            self._quarantine.log_pending()  # what an earlier LIST has found before it died
+            self._quarantine.log_pending()  # log the findings of an earlier list that was abandoned
             so_far = _ListSoFar(self._quarantine.mark())
         items: Items[T_co] = []
         hand_on = items.append if on_item is None else on_item
@@ -173,7 +196,7 @@ class DegradedListerWatcher(Generic[T_co]):
         try:
             page = await list_each(self._source, options, validate)
         except BaseException:
-            items.clear()  # the error may be kept, and this frame with it
+            items.clear()  # a stored exception would keep this frame, and so the items, in memory
             self._quarantine.log_pending()
             raise
         if page.continue_token:
@@ -184,7 +207,8 @@ class DegradedListerWatcher(Generic[T_co]):
         return Page(items, page.resource_version, page.continue_token, page.unidentifiable)
 
     def _remember(self, token: str, so_far: _ListSoFar) -> None:
-        # By token, since several consumers may list at a time; a page may be asked for twice, so tokens are not used up.
+        # Progress is stored by token, because several consumers may list concurrently. A token is kept after its use,
+        # because a page may be requested twice.
         self._unfinished[token] = so_far
         self._unfinished.move_to_end(token)
         while len(self._unfinished) > _UNFINISHED:
@@ -212,11 +236,18 @@ class DegradedListerWatcher(Generic[T_co]):
                 )
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T_co]]]:
-        """An open stream, checked event by event, O(bytes) for each. While it is open, bad objects are repeated in the log.
+        """Return a context manager that opens a watch and yields its validated events.
+
+        While the watch is open, a background task logs periodic reminders about the quarantined objects.
+
+        Args:
+            options: The options to pass to the wrapped source.
 
         Raises:
-            TooManyBadObjectsError: at the end of a streaming list, more than `max_entries` objects are bad.
-            ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
+            TooManyBadObjectsError: At the end of a streaming list, the quarantine has more than `max_entries`
+                objects.
+            TypeError: The source produced something other than items that hold `KubeObject`s.
+            ApiError, OSError, TimeoutError, aiohttp.ClientError: The wrapped source failed.
         """
         return self._watch(options)
 
@@ -229,7 +260,7 @@ class DegradedListerWatcher(Generic[T_co]):
             watching = asyncio.current_task()
 
             def ended(task: asyncio.Task[None]) -> None:
-                # Where everything is cancelled, as at the end of `asyncio.run`, the watch is over as well.
+                # Report nothing if the watching task is being cancelled too, as at the end of `asyncio.run`.
                 if not (task.cancelled() and watching is not None and (watching.cancelling() or watching.done())):
                     self._reminders_ended(task)
 
@@ -253,10 +284,10 @@ class DegradedListerWatcher(Generic[T_co]):
     async def _validate_events(
         self, events: AsyncIterator[Event[KubeObject]], so_far: _ListSoFar | None
     ) -> AsyncGenerator[Event[T_co], None]:
-        async for event in events:  # one at a time: a caller that reads many has time slices of its own
-            if isinstance(event, (Item, Withheld)):  # no union, which would be made anew for each event
+        async for event in events:  # no time slicing here, because the consumer yields to the event loop
+            if isinstance(event, (Item, Withheld)):  # a tuple, because `A | B` would be rebuilt for each event
                 checked = self._validate(event)
-                if so_far is not None:  # logged as a whole once it is complete, terminating objects first
+                if so_far is not None:  # a streaming list is logged at its end, with terminating objects first
                     so_far.add(checked)
                 elif isinstance(checked, Withheld):
                     self._quarantine.log_pending()
@@ -293,7 +324,7 @@ class DegradedListerWatcher(Generic[T_co]):
             quarantine.clear(item.key, Transition.RECOVERED)
         if self._validator.decode is None:
             return cast("Item[T_co]", item)
-        digest = content_digest(raw)  # tells an unchanged value on a relist, where T has no equality
+        digest = content_digest(raw)  # lets a relist recognize an unchanged value that has no `__eq__`
         return Item(item.key, item.uid, item.resource_version, item.labels, cast("T_co", value), digest)
 
     def _record(self, item: Item[KubeObject], problems: Sequence[Problem]) -> QuarantinedObject:

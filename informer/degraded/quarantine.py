@@ -1,4 +1,4 @@
-"""The bad objects of one source: what is wrong with each, until it is fixed or gone."""
+"""`Quarantine`: the invalid objects of one source and their problems, kept until each object is fixed or deleted."""
 
 from __future__ import annotations
 
@@ -25,7 +25,14 @@ __all__ = ["Quarantine", "QuarantineChange", "Transition"]
 
 
 class Transition(StrEnum):
-    """The kind of change of an entry. DELETED is "deleted or left the selection": a watch does not tell one from the other."""
+    """The way in which a quarantine entry has changed.
+
+    Attributes:
+        ADDED: The object was quarantined.
+        CHANGED: The object is still invalid, and its problems, finalizers or deletion timestamp have changed.
+        RECOVERED: The object is valid again.
+        DELETED: The object was deleted or no longer matches the selectors. A watch cannot tell these two apart.
+    """
 
     ADDED = "added"
     CHANGED = "changed"
@@ -35,27 +42,34 @@ class Transition(StrEnum):
 
 @frozen
 class QuarantineChange:
-    """A change of the quarantine, as a subscriber gets it."""
+    """The notification that a subscriber of a `Quarantine` receives.
+
+    Attributes:
+        transition: How the entry has changed.
+        entry: The current entry, or the last one if the object has recovered or was deleted.
+    """
 
     transition: Transition
     entry: QuarantinedObject
 
 
 class Quarantine(Mapping[str, QuarantinedObject]):
-    """A read-only mapping from key to bad object. An empty one is falsy, as every mapping: test with `is None`, never `or`.
+    """A read-only mapping from `namespace/name` to the entry of each quarantined object.
 
-    It belongs to one `DegradedListerWatcher`, which fills it. It may be read from any thread.
+    A quarantine belongs to one `DegradedListerWatcher`, which fills it. It may be read from any thread. Like any
+    mapping, an empty quarantine is falsy, so test an optional quarantine with `is None`.
 
     Args:
-        remind_every: seconds between two ERROR lines about the same object, on the clock of the running loop.
-        max_entries: more bad objects than this at the end of a complete LIST refuse that LIST; None for no limit.
-        max_bytes: how much of bad objects is kept for `to_dict()`; past it the oldest that are not terminating lose theirs
-            first.
-        logger: name of the logger.
-        now: an aware datetime, for `first_seen` and `last_seen`.
+        remind_every: The number of seconds between two ERROR lines about the same object, on the event loop's clock.
+        max_entries: If more objects than this are quarantined at the end of a complete list, that list fails with
+            `TooManyBadObjectsError`. None means no limit.
+        max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. Beyond it, the oldest
+            entries lose their JSON, and terminating objects lose theirs last.
+        logger: The name of the logger to write to.
+        now: Returns the current time as an aware datetime, for `first_seen` and `last_seen`.
 
     Raises:
-        ValueError: a limit that cannot be.
+        ValueError: `remind_every` is not positive and finite, or `max_entries` or `max_bytes` is negative.
     """
 
     def __init__(
@@ -85,7 +99,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._reminder_error: InformerError | None = None
         self._resource: Resource | None = None
         self._refusals: Counter[str] = Counter()
-        self._any_good = True  # until a complete list shows otherwise
+        self._any_good = True  # stays True until a complete list has no valid object
 
     def __getitem__(self, key: str, /) -> QuarantinedObject:
         return self._entries[key]
@@ -96,13 +110,13 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     def __len__(self) -> int:
         return len(self._entries)
 
-    # Copies, so that another thread may read while objects come and go.
+    # These methods copy the dict, so that another thread can iterate while the event loop changes the entries.
     def values(self) -> ValuesView[QuarantinedObject]:
-        """The entries as they are now."""
+        """Return a snapshot of the entries."""
         return self._entries.copy().values()
 
     def items(self) -> ItemsView[str, QuarantinedObject]:
-        """The keys and entries as they are now."""
+        """Return a snapshot of the keys and their entries."""
         return self._entries.copy().items()
 
     def __contains__(self, key: object, /) -> bool:
@@ -113,8 +127,10 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
     @property
     def failure(self) -> InformerError | None:
-        """The problem beyond single objects that makes `health` `failing`: every object is bad (of more than one), there
-        are more than `max_entries`, or the reminders do not work. None when there is none.
+        """The error that makes the informer's health `failing`, or None if only individual objects are affected.
+
+        There is such an error if more than `max_entries` objects are quarantined, if there are several objects and
+        all of them are quarantined, or if the reminders in the log have stopped working.
         """
         if self._max_entries is not None and len(self) > self._max_entries:
             return TooManyBadObjectsError(len(self), self._max_entries)
@@ -124,12 +140,14 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return self._reminder_error
 
     def subscribe(self, callback: Callable[[QuarantineChange], object], /) -> AbstractContextManager[None]:
-        """Call back about every change while the context is open, at once and on the loop; it must not block.
+        """Return a context manager that calls `callback` for every change of the quarantine while it is open.
 
-        One that raises is logged and called again next time.
+        Args:
+            callback: Receives a `QuarantineChange`. It is called synchronously on the event loop, so it must not
+                block. If it raises, the error is logged and the subscription continues.
 
         Raises:
-            TypeError: a coroutine function, which would never be awaited.
+            TypeError: `callback` is a coroutine function, which would never be awaited.
         """
         if is_asynchronous(callback):
             raise TypeError(
@@ -146,17 +164,18 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         finally:
             self._callbacks.remove(callback)
 
-    # What follows is for the wrapper that fills it.
+    # The remaining methods are for the DegradedListerWatcher that fills this quarantine.
 
     def claim(self, resource: Resource, refusals: Counter[str] | None = None) -> Container[str]:
-        """Become the quarantine of one wrapper, which gets the keys to look into at every object.
+        """Bind the quarantine to one wrapper, and return a live view of the quarantined keys for fast lookups.
 
         Args:
-            resource: what the objects are.
-            refusals: see `Validator`.
+            resource: The resource that the objects belong to.
+            refusals: The wrapper's `Validator.refusals`, which is used to name the culprit if every object is
+                rejected.
 
         Raises:
-            ValueError: it is another's already.
+            ValueError: The quarantine already belongs to a wrapper.
         """
         if self._resource is not None:
             raise ValueError(
@@ -167,7 +186,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return self._entries
 
     def known_bad(self, item: Item[KubeObject]) -> QuarantinedObject | None:
-        """The entry of this very object, which needs no second look: same uid, same version, same bytes."""
+        """Return the item's entry if that entry has the same UID, `resourceVersion` and content as the item; otherwise
+        None.
+        """
         entry = self._entries.get(item.key)
         if entry is None or (entry.uid, entry.resource_version) != (item.uid, item.resource_version):
             return None
@@ -175,14 +196,16 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return entry if item.resource_version and raw is not None and same_content(raw, item.object.raw) else None
 
     def seen_again(self, entry: QuarantinedObject) -> QuarantinedObject:
-        """Note that a known bad object came once more, unchanged."""
+        """Update `last_seen` and `times_seen` of an object that was received again unchanged, and return the new entry."""
         again = evolve(entry, last_seen=self._now(), times_seen=entry.times_seen + 1)
         self._entries[entry.key] = again
         self._note(entry.key)
         return again
 
     def record(self, item: Item[KubeObject], problems: Sequence[Problem]) -> QuarantinedObject:
-        """Take a bad object in, or note how it is bad now."""
+        """Quarantine an item with the given problems, or update its entry if it is quarantined already. Return the
+        entry.
+        """
         assert self._resource is not None
         stamp = self._now()
         fresh = QuarantinedObject(
@@ -200,7 +223,11 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return self.add(fresh)
 
     def add(self, fresh: QuarantinedObject) -> QuarantinedObject:
-        """As `record`, for an entry that the source made because it could not read the object at all."""
+        """Store a newly created entry, notify subscribers, and return the stored entry.
+
+        If the same object is quarantined already, the stored entry keeps its `first_seen` and increments its
+        `times_seen`.
+        """
         key = fresh.key
         self.drop_if_replaced(key, fresh.uid)
         old = self._entries.get(key)
@@ -218,13 +245,13 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return entry
 
     def drop_if_replaced(self, key: str, uid: str) -> None:
-        """An object of this key is there. If it has another uid than the entry's, the entry's is gone."""
+        """Clear the entry under `key` as deleted if it has a different UID, which means that the object was recreated."""
         entry = self._entries.get(key)
         if entry is not None and uid and entry.uid and uid != entry.uid:
             self.clear(key, Transition.DELETED)
 
     def clear(self, key: str, transition: Transition) -> None:
-        """The object is good again, or gone; nothing happens when it is not here."""
+        """Remove the entry of an object that has recovered or was deleted. This is a no-op if the key has no entry."""
         entry = self._entries.pop(key, None)
         if entry is None:
             return
@@ -234,36 +261,41 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._notify(transition, entry)
 
     def mark(self) -> int:
-        """The number of the latest record, for `clear_missing`."""
+        """Return the sequence number of the latest entry update. A list takes it at its start and passes it to
+        `clear_missing`.
+        """
         return self._count
 
     def note_good(self, *, any_good: bool = True) -> None:
-        """Some object is good, or a complete list had none that is."""
+        """Record that a valid object was seen or, with `any_good=False`, that a complete list had no valid object."""
         self._any_good = any_good
 
     def clear_missing(self, present: Collection[str], mark: int) -> None:
-        """A complete list has not brought these entries, so their objects are gone. What was recorded after `mark` stays:
-        a watch may have brought newer ones than the list.
+        """Clear as deleted the entries whose keys are not in `present`, the invalid keys of a complete list.
+
+        Entries that were updated after `mark` are kept, because a concurrent watch may be ahead of the list.
         """
         for key in tuple(self._entries):
             if key not in present and self._recorded_at[key] <= mark:
                 self.clear(key, Transition.DELETED)
 
     def refuse_if_overfull(self) -> None:
-        """Refuse a complete LIST that has too many bad objects.
+        """Fail a complete list if too many objects are quarantined.
 
         Raises:
-            TooManyBadObjectsError: more than `max_entries` objects are bad.
+            TooManyBadObjectsError: More than `max_entries` objects are quarantined.
         """
         if isinstance(failure := self.failure, TooManyBadObjectsError):
             raise failure
 
     def log_pending(self, *, reminders: bool = False) -> None:
-        """Log what cannot wait; with `reminders`, after a complete list, also what has not been fixed."""
+        """Log the objects that are newly quarantined, terminating, recovered or deleted. With `reminders`, also log due
+        reminders.
+        """
         self._log.log_due(self._time(), self.failure, reminders=reminders)
 
     async def remind(self) -> None:
-        """Log again what has not been fixed, for ever; the child task of an open watch."""
+        """Log reminders about quarantined objects until cancelled. Each open watch runs this in a background task."""
         while True:
             pause = self._log.interval
             try:
@@ -275,7 +307,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
             await asyncio.sleep(pause)
 
     def reminders_failed(self, how: str) -> InformerError:
-        """Note that bad objects are not repeated in the log, until a reminder succeeds; `health` shows it."""
+        """Record and return an error saying that the reminders have stopped. `failure` reports it until a reminder
+        succeeds.
+        """
         self._reminder_error = InformerError(f"the reminders of bad {self._resource} {how}")
         return self._reminder_error
 
@@ -297,7 +331,7 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
 
 def _differs(old: QuarantinedObject, new: QuarantinedObject) -> bool:
-    """True when more has changed than the version: something that a reader acts on."""
+    """Return whether the problems, deletion timestamp or finalizers differ. Other changes do not concern subscribers."""
     return (old.problems, old.metadata.deletion_timestamp, tuple(old.metadata.finalizers)) != (
         new.problems,
         new.metadata.deletion_timestamp,
@@ -307,21 +341,25 @@ def _differs(old: QuarantinedObject, new: QuarantinedObject) -> bool:
 
 @define
 class _KeptBytes:
-    """The bytes of bad objects within one limit: a finalizer's owner needs them, and a thousand must not fill the memory.
+    """Limits the total size of the JSON that quarantine entries keep.
 
-    Over the limit, what is not terminating goes first, the oldest before the newest.
+    A finalizer needs the JSON of an invalid object, but thousands of invalid objects must not exhaust the memory.
+    Over the limit, the oldest JSON is dropped first, and that of terminating objects is dropped last.
 
     Attributes:
-        limit: bytes.
+        limit: The maximum total size in bytes.
     """
 
     limit: int
     _total: int = field(default=0, init=False)
-    # By key, the oldest first: of objects that do not terminate, and of those that do.
+    # Two dicts by key, each in order of age: index False has the objects that are not terminating, and index True those
+    # that are.
     _contents: tuple[dict[str, Content], dict[str, Content]] = field(factory=lambda: ({}, {}), init=False)
 
     def keep(self, entry: QuarantinedObject) -> None:
-        """Count the entry's bytes, in place of the earlier ones of its key, and drop others until they fit."""
+        """Account for an entry's JSON in place of its key's previous JSON, then drop the oldest JSON until the total
+        fits.
+        """
         self.release(entry.key)
         if entry.content.raw is None:
             return
@@ -330,10 +368,10 @@ class _KeptBytes:
         while self._total > self.limit:
             key, oldest = next(iter((self._contents[False] or self._contents[True]).items()))
             self.release(key)
-            oldest.raw = None  # for every holder of the entry: caches hold entries, too
+            oldest.raw = None  # `Content` is shared, so this also frees the bytes for caches that hold the entry
 
     def release(self, key: str) -> None:
-        """Count the bytes of a key no longer; a caller that still holds the entry keeps them."""
+        """Stop accounting for a key's JSON. The bytes stay available to any caller that still holds the entry."""
         for contents in self._contents:
             if (content := contents.pop(key, None)) is not None:
                 self._total -= len(content.raw or b"")

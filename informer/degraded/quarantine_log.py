@@ -1,7 +1,7 @@
-"""Logs bad objects, often enough not to be missed and seldom enough to be read.
+"""Logs quarantined objects, with rate limits that keep them visible without flooding the log.
 
-Each object has a line at first sight, another when it begins to terminate, and then one per interval; and one line when it is
-no longer bad. Each record is one printable line of less than 4 KiB.
+An object is logged when it is quarantined, when it starts terminating, and then once per interval. One more line
+reports its recovery or deletion. Each record is a single printable line of less than 4 KiB.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from informer.core.errors import AllObjectsBadError, InformerError
 from informer.core.problems import excerpt
 from informer.core.quarantined import QuarantinedObject
 
-# No interval has more lines than this that say of an object that it is bad, however many are.
+# The maximum number of ERROR lines about individual objects per interval, however many objects are quarantined.
 LINES = 100
 
 _AT_ONCE = float("-inf")
@@ -31,15 +31,16 @@ _PATHS = 20
 
 @define
 class _History:
-    """The lines about one object so far, and when the next one may be written.
+    """The logging state of one object.
 
     Attributes:
-        uid: the object's; another object of the same name gets a new history.
-        terminating: it goes first.
-        reported_bad: the last line about it says that it is bad.
-        next_line: when to say again that it is bad.
-        next_end: when to say again that it is good or gone. An end before that time is held back: so an object that turns good
-            and bad again and again does not fill the log, and the last line about a bad object never says that it is good.
+        uid: The object's UID. A recreated object with the same name gets a new history.
+        terminating: Whether the object is terminating. Terminating objects are logged before all others.
+        reported_bad: Whether the latest line about the object said that it is invalid.
+        next_line: The earliest time for the next line that reports the object as invalid.
+        next_end: The earliest time for the next line that reports a recovery or deletion. Such a line is delayed
+            until then. That keeps a flapping object from flooding the log, and ensures that the latest line about an
+            invalid object never says that it has recovered.
     """
 
     uid: str
@@ -51,16 +52,16 @@ class _History:
 
 @define
 class QuarantineLog:
-    """Writes the lines about the entries of a quarantine. Times are seconds of one monotonic clock.
+    """Writes the log lines about the entries of one quarantine. All times are seconds on one monotonic clock.
 
-    Besides the line, each record about an object has the attributes `resource`, `namespace`, `object_name`, `uid`,
+    Each log record about an object also has the attributes `resource`, `namespace`, `object_name`, `uid`,
     `resource_version`, `paths`, `terminating`, `times_seen` and `quarantine_event`.
 
     Attributes:
-        entries: the bad objects, by key.
-        logger: where the lines go.
-        interval: seconds between two lines that say of the same object that it is bad.
-        lines: how many such lines all objects may have within any stretch of that length.
+        entries: The quarantined objects, by key.
+        logger: The logger to write to.
+        interval: The number of seconds between two reminders about the same object.
+        lines: The maximum number of ERROR lines about individual objects in any period of that length.
     """
 
     entries: Mapping[str, QuarantinedObject]
@@ -68,7 +69,8 @@ class QuarantineLog:
     interval: float
     lines: int = LINES
     _histories: dict[str, _History] = field(factory=dict, init=False)
-    # Objects that are no longer bad, without their bytes, and whether they have recovered. Each stays until its `next_end`.
+    # The entries that have left the quarantine, without their JSON, each with True if it recovered and False if it was
+    # deleted. An entry stays here until its `next_end`.
     _ended: dict[str, tuple[QuarantinedObject, bool]] = field(factory=dict, init=False)
     _line_times: deque[float] = field(
         default=Factory(lambda self: deque([_AT_ONCE] * self.lines, self.lines), takes_self=True), init=False
@@ -77,11 +79,11 @@ class QuarantineLog:
 
     @property
     def pause(self) -> float:
-        """Seconds until `log_due` should be called again, so that reminders are spread over the interval."""
+        """The number of seconds until `log_due` should be called again, so that reminders are spread over the interval."""
         return self.interval / self.lines if self._histories else self.interval
 
     def add(self, entry: QuarantinedObject) -> None:
-        """The object is bad, or bad in another way than before."""
+        """Record that an object was quarantined or that its entry was updated, so that `log_due` can report it."""
         self._ended.pop(entry.key, None)
         history = self._histories.get(entry.key)
         if history is None or history.uid != entry.uid:
@@ -90,25 +92,26 @@ class QuarantineLog:
             history.terminating, history.next_line = True, _AT_ONCE
 
     def end(self, entry: QuarantinedObject, now: float, *, recovered: bool) -> None:
-        """The object is no longer bad, or no longer there."""
+        """Record that an object has recovered or was deleted, and log that unless the rate limit delays it."""
         self._ended[entry.key] = evolve(entry, raw=None), recovered
         self._log_end(entry.key, now)
 
     def log_due(
         self, now: float, failure: InformerError | None, *, reminders: bool = False, at_most: int = LINES
     ) -> None:
-        """Log what is due, terminating objects first.
+        """Write the log lines that are due, starting with terminating objects.
 
         Args:
-            now: the moment.
-            failure: the quarantine's.
-            reminders: name objects again. Without it: new ones, those that have begun to terminate, and ends.
-            at_most: name no more bad objects than this.
+            now: The current time.
+            failure: The current `Quarantine.failure`.
+            reminders: Whether to repeat objects that were logged before. If False, only objects that are newly
+                quarantined, terminating, recovered or deleted are logged.
+            at_most: The maximum number of invalid objects to log in this call.
         """
         for key in tuple(self._ended):
             self._log_end(key, now)
         budget = sum(time <= now - self.interval for time in self._line_times)
-        if budget:  # mostly there is none when there are many entries to look through
+        if budget:  # skips the scan of all entries; in a large quarantine the budget is usually spent
             latest = now if reminders else _AT_ONCE
             due = (
                 (not history.terminating, history.next_line, key)
@@ -120,10 +123,10 @@ class QuarantineLog:
         self._log_summaries(now, failure)
 
     def _log_bad(self, entry: QuarantinedObject, now: float) -> None:
-        """An ERROR with what is wrong with an object and the command that helps."""
+        """Log an ERROR with an object's problems and the command that fixes them."""
         history = self._histories[entry.key]
         first = not history.reported_bad
-        still = "" if first else " still"  # or a reminder would read like a second incident
+        still = "" if first else " still"  # otherwise a reminder would look like a second incident
         history.reported_bad, history.next_line = True, now + self.interval
         self._line_times.append(now)
         state = f" {entry.termination}: it" if entry.terminating else ""
@@ -133,7 +136,7 @@ class QuarantineLog:
         )
 
     def _log_end(self, key: str, now: float) -> None:
-        """A WARNING, so that a reader who saw the ERROR at the usual level sees its end too."""
+        """Log a recovery or deletion once it is due. It is a WARNING, so that it is visible at the default log level."""
         history = self._histories[key]
         if history.next_end > now:
             return
@@ -146,7 +149,9 @@ class QuarantineLog:
         self.logger.warning("%s %s", _who(entry), what, extra=_extra(entry, "recovered" if recovered else "deleted"))
 
     def _log_summaries(self, now: float, failure: InformerError | None) -> None:
-        """A WARNING when there are no good objects, an ERROR for those that have no line of their own."""
+        """Log a WARNING if every object is invalid, and an ERROR with the total if there are too many to log
+        individually.
+        """
         if isinstance(failure, AllObjectsBadError) and self._summary_due("all", now):
             resource = next(iter(self.entries.values())).resource
             self.logger.warning("%s", failure, extra={"resource": str(resource), "quarantine_event": "all"})
@@ -169,7 +174,7 @@ class QuarantineLog:
             )
 
     def _summary_due(self, event: str, now: float) -> bool:
-        """True once per interval."""
+        """Return True at most once per interval for each kind of summary."""
         if self._next_summary.get(event, _AT_ONCE) > now:
             return False
         self._next_summary[event] = now + self.interval

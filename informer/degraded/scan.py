@@ -1,4 +1,4 @@
-"""The startup look by itself: which objects would be withheld, for a preflight or a CI job."""
+"""`scan`: lists a resource once and reports the objects that an informer would quarantine, for a preflight or a CI job."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from informer.models.reader import Reader
 
 @frozen
 class ScanReport:
-    """The result of a scan.
+    """The result of `scan`.
 
     Attributes:
-        checked: how many objects were looked at, bad ones included.
-        bad: the bad ones, with what is wrong and the commands that help.
-        unidentifiable: how many items had no usable key.
+        checked: The number of objects that were validated, including the invalid ones.
+        bad: The invalid objects, with their problems and fix commands.
+        unidentifiable: The number of items that had no usable key.
     """
 
     checked: int
@@ -36,7 +36,7 @@ class ScanReport:
 
 
 class _Silent(Quarantine):
-    """A quarantine that logs nothing: the report is the result."""
+    """A quarantine that logs nothing, because `scan` returns its findings in the report."""
 
     def log_pending(self, *, reminders: bool = False) -> None:
         """Log nothing."""
@@ -50,14 +50,27 @@ async def scan(
     decode: Callable[[KubeObject], object] | None = None,
     request_timeout: float = timeouts.REQUEST,
 ) -> ScanReport:
-    """List once, check everything, change nothing, log nothing. The pages are of one moment: a LIST whose token expires
-    in the middle is begun anew. The server may take `request_timeout` seconds for each. `checks`, `model` and `decode`
-    are those of `InformerFactory.informer`.
+    """List a resource once, validate every object, and report the invalid ones.
+
+    The scan changes nothing in the cluster and does not log its findings. All pages come from one snapshot: if a
+    continue token expires, the list starts again.
+
+    Args:
+        source: The source to list, such as an `ApiListerWatcher`.
+        checks: Functions that return an object's problems, such as those in `informer.checks`.
+        model: A class that every object must be readable as, as for `InformerFactory.informer`.
+        decode: An alternative to `model`: a function that raises for an invalid object.
+        request_timeout: The number of seconds that the server may take for each page.
+
+    Returns:
+        The number of objects that were checked, and the invalid objects.
 
     Raises:
-        TypeError: the source is degraded already, a coroutine function, or a model that cannot work or comes with `decode`.
-        ValueError: `request_timeout` is less than a second, or the source has only metadata and the model needs more.
-        ApiError, OSError, TimeoutError, aiohttp.ClientError: from the source.
+        TypeError: The source is a `DegradedListerWatcher`, a check or `decode` is a coroutine function, the model is
+            not supported, or both `model` and `decode` are given.
+        ValueError: `request_timeout` is less than a second, or the source is metadata-only and the model or a check
+            needs other fields.
+        ApiError, OSError, TimeoutError, aiohttp.ClientError: The source failed.
     """
     if not 1.0 <= request_timeout < math.inf:
         raise ValueError(f"request_timeout is {request_timeout!r}; it must be at least 1 s")
@@ -77,7 +90,8 @@ async def scan(
         except ApiError as error:
             if not (error.expired or error.version_too_large or error.reason == "RepeatedPages"):
                 raise
-    # Compaction may be faster than the pages are, or the server's cache may stand still behind the token.
+    # Pagination failed twice, so list without a limit. The server may compact faster than the pages can be read, or its
+    # watch cache may be stuck at a version older than the token's.
     return await attempt(None)
 
 
@@ -93,7 +107,7 @@ async def _report(source: DegradedListerWatcher[object], options: ListOptions) -
             async for page in pages(source, options, count):
                 in_whole_pages, options = checked, evolve(options, continue_token=page.continue_token)
                 unidentifiable += page.unidentifiable
-        except AnswerTooLargeError:  # some kinds have a megabyte per object
+        except AnswerTooLargeError:  # retry with smaller pages; an object can be a megabyte large
             if options.limit is None or options.limit == 1:
                 raise
             checked, options = in_whole_pages, evolve(options, limit=max(1, options.limit // 4))

@@ -1,4 +1,4 @@
-"""Checks one object: all checks first, so that every bad field is named, then the decoder."""
+"""Validates one object: runs every check, so that all invalid fields are reported together, and then the decoder."""
 
 from __future__ import annotations
 
@@ -14,24 +14,26 @@ from informer.core.problems import Problem
 from informer.models import decode_errors
 from informer.models.reader import UnfitError
 
-# More than this of one object are counted, not kept: a map of 100,000 bad values is one bad object.
+# The maximum number of problems that are kept for one object; the rest are only counted. A map can have 100,000 invalid
+# values.
 _MOST = 100
 _WHAT_TO_RETURN = "; a check returns a list of its problems, or [] for a valid object"
 
 
 class Validator:
-    """The checks and the decoder of one resource.
+    """Applies the checks and the decoder of one resource to its objects.
 
     Args:
-        checks: all are run. `FieldCheck`s are compiled into one pass over the bytes.
-        decode: from the object to the value that is cached; None leaves the object as it is.
+        checks: The checks to run. `FieldCheck`s are compiled into a single pass over the object's bytes.
+        decode: Converts an object into the value to cache. If it is None, the object itself is cached.
 
     Attributes:
-        misspelt: the paths of checks that no object has had yet, while some have a similar one.
-        refusals: how many objects each check and the decoder have refused, by a phrase that names it.
+        misspelt: Tracks check paths that no object has had so far, although some object has a similarly named field.
+        refusals: How often each check and the decoder have rejected an object, keyed by a phrase for the error
+            message.
 
     Raises:
-        TypeError: a coroutine function, or no callable at all.
+        TypeError: A check or `decode` is a coroutine function, or is not callable.
     """
 
     def __init__(self, checks: Iterable[Check], decode: Callable[[KubeObject], object] | None) -> None:
@@ -49,10 +51,11 @@ class Validator:
         self._others = tuple(check for check in self._checks if check not in compiled)
 
     def __call__(self, obj: KubeObject) -> tuple[object, Sequence[Problem]]:
-        """Return the decoded value, and the problems that make it void.
+        """Return the decoded value and the object's problems. The value must not be used if there are problems.
 
         Raises:
-            MemoryError: and every other BaseException that is not about the object, as it came.
+            MemoryError: A check or `decode` ran out of memory. This propagates, as does any error that is not an
+                `Exception`.
             TypeError: `decode` returned a coroutine.
         """
         problems: list[Problem] = []
@@ -77,7 +80,7 @@ class Validator:
                 if isinstance(value, Coroutine):
                     value.close()
                     raise TypeError(f"decode returned a coroutine for {obj.key}: it must be a plain function")
-                if value is None:  # a cache of None, and an AttributeError in every handler, would be the end of it
+                if value is None:  # probably a missing `return`; caching None would break every handler
                     self.refusals[f"decode={_name(self.decode)} refuses them"] += 1
                     _merge(problems, [Problem((), "", "decode returned None; is a return missing?")])
         return value, _bounded(problems) if problems else problems
@@ -88,7 +91,7 @@ def _decode_other(decode: Callable[[KubeObject], object], obj: KubeObject, raw: 
 
 
 def _can_be_compiled(step: str | None) -> bool:
-    """False for a key that JSON has to escape: msgspec knows no field of such a name."""
+    """Return False for a path step that needs escaping in JSON, because msgspec does not allow it as a field name."""
     return step is None or (step.isprintable() and not {'"', "\\"} & {*step})
 
 
@@ -110,7 +113,11 @@ def _run(check: Check, obj: KubeObject) -> Sequence[Problem]:
 
 
 def _merge(problems: list[Problem], more: Iterable[Problem]) -> None:
-    """Add what the decoder found beyond the checks. What has no path is only an echo of a field already named."""
+    """Append the decoder's problems to those of the checks, skipping the ones that would only repeat a check's finding.
+
+    A problem is skipped if its path contains, or lies within, the path of a check's problem. An empty path contains
+    all others.
+    """
     named = [problem.path for problem in problems]
     for problem in more:
         echo = any(problem.path[: len(path)] == path or path[: len(problem.path)] == problem.path for path in named)

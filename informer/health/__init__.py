@@ -1,3 +1,3 @@
-"""Reports how an informer is doing: as a snapshot, as probes and as metrics."""
+"""Reports an informer's health as a snapshot, as probe responses and as Prometheus metrics."""
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Prometheus metrics of informers, on a registry that is passed in. Labels name the informer, never an object.
+"""The Prometheus metrics of informers, published on a registry that the caller provides.
 
-prometheus-client is imported only when there is a registry.
+Labels identify an informer, never an object. prometheus-client is imported only if there is a registry.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 
 
 class Observed(Protocol):
-    """An informer, as the gauges read it at each scrape."""
+    """The properties of an informer that the gauges read at each scrape."""
 
     @property
     def health(self) -> Health:
-        """Its present health."""
+        """The informer's current health."""
         ...
 
     @property
     def size(self) -> int:
-        """Objects in the store."""
+        """The number of cached objects."""
         ...
 
     @property
@@ -38,22 +38,22 @@ class Observed(Protocol):
 
 
 class Recorder:
-    """Counts nothing: the recorder of an informer without a registry."""
+    """The interface for counting an informer's activity. This base class is a no-op, for informers without a registry."""
 
     def request(self, verb: str, outcome: str) -> None:
-        """Count a LIST or WATCH that ended."""
+        """Count a finished list or watch request."""
 
     def event(self, kind: str, count: int = 1) -> None:
-        """Count changes of a kind that reached the store."""
+        """Count changes that were applied to the store. `kind` is the type of change, such as `added`."""
 
     def undecodable(self, count: int = 1) -> None:
-        """Count objects that are bad, or have no usable key."""
+        """Count received objects that are invalid or have no usable key."""
 
     def merged(self, count: int) -> None:
-        """Count changes that were merged into others, since a handler was behind."""
+        """Count changes that were merged away because a handler's backlog was too long."""
 
     def close(self) -> None:
-        """Remove the informer's series, since it has ended."""
+        """Remove the informer's metric series, because the informer has stopped."""
 
 
 _GAUGES = (
@@ -65,7 +65,7 @@ _GAUGES = (
     ("informer_live", "1 while the informer follows its server."),
     ("informer_installed", "0 while an optional kind is not installed."),
 )
-# Each with its labels beside those of the informer.
+# Each counter's help text, and the labels that it has in addition to `resource` and `informer`.
 _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "informer_requests": ("Finished LIST and WATCH requests.", ("verb", "outcome")),
     "informer_events": ("Changes that reached the store.", ("type",)),
@@ -76,7 +76,7 @@ _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
 
 @define(eq=False)
 class _InformerRecorder(Recorder):
-    """The counts of one informer, and what its gauges are read from."""
+    """Keeps the counters of one informer, and a weak reference to that informer for reading the gauges."""
 
     informer: weakref.ref[Observed]
     labels: tuple[str, str]
@@ -102,12 +102,12 @@ class _InformerRecorder(Recorder):
 
 @define(eq=False)
 class _Collector:
-    """The series of all informers on one registry. Those of an informer exist from its start to its end."""
+    """Collects the series of all informers on one registry. An informer's series exist only while it runs."""
 
     recorders: dict[tuple[str, str], _InformerRecorder] = field(factory=dict)
 
     def add(self, informer: Observed, resource: str, name: str) -> _InformerRecorder:
-        """Add an informer. If another one has the same labels, as with two clusters, it gets a number: `ns=shop #2`."""
+        """Register an informer. If its labels are taken, as with two clusters, append a number: `ns=shop #2`."""
         labels, number = (resource, name), 1
         while (known := self.recorders.get(labels)) is not None and known.informer() is not None:
             number += 1
@@ -116,7 +116,7 @@ class _Collector:
         return recorder
 
     def describe(self) -> list[Any]:
-        """The metrics without values, from which a registry learns their names."""
+        """Return the metric families without samples. The registry calls this to learn the metric names."""
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # noqa: PLC0415 - see the module's docstring
 
         own = ("resource", "informer")
@@ -126,7 +126,11 @@ class _Collector:
         ]
 
     def collect(self) -> Iterator[Any]:
-        """The metrics with their values. The registry calls this at each scrape, also in other threads: hence the copies."""
+        """Yield the metric families with their current samples.
+
+        The registry calls this at each scrape, possibly from another thread, so the dicts are copied before
+        iterating.
+        """
         families = {family.name: family for family in self.describe()}
         for recorder in [*self.recorders.values()]:
             informer = recorder.informer()
@@ -149,18 +153,18 @@ class _Collector:
         yield from families.values()
 
 
-# One collector for each registry, since a registry refuses the same name twice.
+# All informers on a registry share one collector, because a registry rejects duplicate metric names.
 _collectors: weakref.WeakKeyDictionary[CollectorRegistry, _Collector] = weakref.WeakKeyDictionary()
 
 
 def observe(registry: CollectorRegistry | None, informer: Observed, resource: str, name: str) -> Recorder:
-    """Publish an informer's metrics, until the returned recorder is closed.
+    """Publish an informer's metrics until the returned recorder is closed.
 
     Args:
-        registry: None for no metrics at all.
-        informer: what the gauges are read from, by a weak reference.
-        resource: the resource's full name.
-        name: tells informers of one resource apart, such as by namespace or selector.
+        registry: The registry to publish on, or None to disable metrics.
+        informer: The informer that the gauges read. Only a weak reference to it is kept.
+        resource: The value of the `resource` label.
+        name: The value of the `informer` label, which distinguishes informers of the same resource.
     """
     if registry is None:
         return Recorder()

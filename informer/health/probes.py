@@ -1,4 +1,4 @@
-"""Answers to a kubelet's probes from the health of informers: a status and a text, for any HTTP server."""
+"""Turns the health of informers into an HTTP status and body for the kubelet's probes, for use with any HTTP server."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from informer.health.status import Health
 
 
 class Probed(Protocol):
-    """A `SharedInformer`, or anything that has a resource and health; a `name` is shown if it has one."""
+    """A `SharedInformer`, or any object with a resource and health. If it has a `name`, the probe's body shows that
+    name.
+    """
 
     @property
     def resource(self) -> Resource:
@@ -19,25 +21,44 @@ class Probed(Protocol):
 
     @property
     def health(self) -> Health:
-        """Its present health."""
+        """The current health."""
         ...
 
 
 def readiness(*informers: Probed) -> tuple[int, str]:
-    """Answer a readiness probe: 200 once every informer has synced, 503 until then. The text has a line for each.
+    """Return the response to a readiness probe: 200 once every informer has synced, and 503 until then.
 
-    A synced cache serves its readers through any outage, so a server that fails makes no pod unready. Nor do objects
-    that cannot be read, as long as there are others. If there are several and none can be read, it is 503:
-    then a check or `decode` is wrong, and its rollout must not go on. Without any informer it is 503, too.
+    An API server outage does not make the pod unready, because a synced cache can still be read. Quarantined objects
+    do not either, unless an informer has several objects and all of them are quarantined. That suggests a wrong
+    check or `decode` function, so the status is 503 to halt the rollout. The status is also 503 if no informer is
+    given.
+
+    Args:
+        *informers: The informers to report on, such as `*factory.informers`.
+
+    Returns:
+        The HTTP status, and a body with one line per informer.
+
+    Raises:
+        TypeError: An argument is not an informer.
     """
     return _answer(informers, [_is_ready(health) for health in _healths(informers)] or [False])
 
 
 def liveness(*informers: Probed) -> tuple[int, str]:
-    """Answer a liveness probe: 200 as long as no informer has ended, 503 then. The text has a line for each.
+    """Return the response to a liveness probe: 503 if any informer has stopped, and 200 otherwise.
 
-    Never 503 for `stale` or `failing`: restarting a pod repairs no API server, and every restart lists everything
-    again.
+    The states `stale` and `failing` never fail the probe. Restarting a pod does not repair the API server, and every
+    restart lists all objects again.
+
+    Args:
+        *informers: The informers to report on, such as `*factory.informers`.
+
+    Returns:
+        The HTTP status, and a body with one line per informer.
+
+    Raises:
+        TypeError: An argument is not an informer.
     """
     return _answer(informers, [health.state != "stopped" for health in _healths(informers)])
 

@@ -1,4 +1,4 @@
-"""The health of an informer, as a frozen snapshot, and the facts about its connection that it is made from."""
+"""`Health`, an immutable snapshot of an informer's health, and the connection record that it is computed from."""
 
 from __future__ import annotations
 
@@ -10,34 +10,37 @@ from attrs import define, evolve, field, frozen
 
 State: TypeAlias = Literal["starting", "live", "stale", "failing", "stopped"]
 NOT_INSTALLED = "not-installed"
-"""The resource version of the empty list of an optional kind that the server does not have."""
+"""The placeholder `resourceVersion` of the empty list that stands in for an optional resource that is not installed."""
 _BEST_FIRST = ("live", "starting", "stale", "failing", "stopped")
 
 
 @frozen
 class Health:
-    """The health of an informer at one moment.
+    """A snapshot of an informer's health.
 
-    A pod is ready when its informers are `synced` and not `all_withheld`, and alive unless one has
-    `state == "stopped"`. Never tie liveness to `stale` or `failing`: restarting a pod repairs no API server.
+    A pod is ready if all of its informers are `synced` and none is `all_withheld`. It is alive unless an informer
+    has `state == "stopped"`. Never fail a liveness probe for `stale` or `failing`, because restarting a pod does not
+    repair the API server.
 
     Attributes:
-        state: `starting` before the first sync, `live`, `stale` (nothing has confirmed the cache for longer than a
-            watch may last), `failing` (the latest request failed, or the quarantine has a `failure`), `stopped`.
-        synced: the first complete list is in the store; stays true.
-        complete: synced, nothing withheld, no item without a usable key.
-        quarantined: number of withheld objects.
-        seconds_since_contact: since the server last confirmed the cache, by a list, an event, a bookmark or the clean
-            end of a watch; or accepted a new watch, unless those before it brought nothing. Since the start when there
-            was none.
-        last_error: the latest failure, None when there was none.
-        last_error_at: when that was, UTC.
-        consecutive_failures: failed requests since the last answer that proved the server healthy.
-        all_withheld: there are several objects, and all are withheld. Then a check or `decode` is wrong rather than
-            each object.
-        installed: False while the kind of an informer with `optional=True` is not installed; it is synced and empty then.
-        namespaces: the health of each namespace, for an informer of several; otherwise empty. The whole has the state and
-            the error of the worst.
+        state: `starting` before the first sync, and `live` in normal operation. It is `stale` if the server has not
+            confirmed the cache for longer than a watch can last, and `stopped` after the informer has ended. It is
+            `failing` if the latest request failed, if `all_withheld` is True, or if the quarantine has a `failure`.
+        synced: True once the first complete list is in the cache. It stays True through outages.
+        complete: True if the cache has synced, no object is quarantined, and every object had a usable key.
+        quarantined: The number of quarantined objects.
+        seconds_since_contact: The time since the server last confirmed the cache with a list, an event, a bookmark
+            or the clean end of a watch. Opening a watch also counts, unless the preceding watches delivered nothing.
+            Before the first contact, this is the time since the informer started.
+        last_error: A description of the latest failure, or None if there has been none.
+        last_error_at: The time of the latest failed request, in UTC.
+        consecutive_failures: The number of failed requests since the server was last known to be healthy.
+        all_withheld: True if there are several objects and all of them are quarantined. That suggests a wrong check
+            or `decode` function.
+        installed: False while the resource of an informer with `optional=True` is not installed. Such an informer is
+            synced and empty.
+        namespaces: For an informer that watches a list of namespaces, the health of each namespace; otherwise empty.
+            The overall `state` and `last_error` are those of the least healthy namespace.
     """
 
     state: State
@@ -58,8 +61,10 @@ REMOVED = Health("stopped", False, False, 0, 0.0, None, None, 0)
 
 
 def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, empty: bool, ended: bool) -> Health:
-    """Return the health of an informer of several namespaces; the keywords describe the whole."""
-    if not namespaces:  # the last one was removed: there is nothing to follow, and nothing is missing
+    """Merge the health of each namespace into that of their informer. The keyword arguments describe the whole
+    informer.
+    """
+    if not namespaces:  # every namespace was removed, so the empty cache is complete
         return Health("stopped" if ended else "live", True, True, 0, 0.0, None, None, 0)
     name, worst = max(
         namespaces.items(), key=lambda one: (_BEST_FIRST.index(one[1].state), one[1].seconds_since_contact)
@@ -72,7 +77,8 @@ def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, e
         quarantined=quarantined,
         seconds_since_contact=max(health.seconds_since_contact for health in namespaces.values()),
         last_error=worst.last_error and f"in {name}: {worst.last_error}",
-        all_withheld=quarantined > 1 and empty,  # a few bad objects of one tenant say nothing about the check
+        # One namespace with only invalid objects does not suggest a wrong check, so all namespaces must be empty.
+        all_withheld=quarantined > 1 and empty,
         installed=all(health.installed for health in namespaces.values()),
         namespaces=namespaces,
     )
@@ -80,16 +86,16 @@ def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, e
 
 @define
 class ConnectionStatus:
-    """The reflector's records for `Health`; no decision depends on it.
+    """The reflector's record of contacts and failures, from which `Health` is computed. It does not affect retries.
 
     Attributes:
-        clock: the loop's clock, in seconds.
-        deadline: seconds after which a cache that nothing confirmed is stale.
-        on_failure: called after each failure.
-        now: the wall clock, as an aware datetime, for `last_error_at` only.
-        last_contact: when the cache was last confirmed, or one of the first two watches since was opened.
-        failures: failed requests in a row.
-        failing: the latest request failed.
+        clock: Returns the event loop's time in seconds.
+        deadline: The number of seconds without contact after which the cache is stale.
+        on_failure: Called after each failed request.
+        now: Returns the wall-clock time as an aware datetime. It is used only for `last_error_at`.
+        last_contact: When the cache was last confirmed, or when one of the first two watches after that was opened.
+        failures: The number of consecutive failed requests.
+        failing: Whether the latest request failed.
     """
 
     clock: Callable[[], float]
@@ -107,14 +113,20 @@ class ConnectionStatus:
         self.last_contact = self.clock()
 
     def confirmed(self, *, by_open_watch: bool = False) -> None:
-        """Note that the cache is up to date. If an open watch shows it, that counts as the first watch since."""
+        """Record that the cache is up to date.
+
+        If an open watch confirmed the cache, that watch is the first of the two that `watch_opened` counts as
+        contact.
+        """
         self.last_contact = self.clock()
         self._opened = int(by_open_watch)
 
     def watch_opened(self, *, renewed: bool = False) -> None:
-        """Note that the server accepted a watch. It counts as contact twice after the cache was confirmed: a server
-        that accepts connections and sends nothing would otherwise pass for live for ever. The renewals of the first watch
-        count too, since they may delay its end a little.
+        """Record that the server accepted a watch.
+
+        Only the first two watches after a confirmation count as contact. Otherwise a server that accepts connections
+        but sends nothing would be reported as live forever. Reconnections of the first watch (`renewed`) also count,
+        because they can slightly delay the clean end that would confirm the cache.
         """
         self.failing = False
         self._opened += not renewed
@@ -122,7 +134,7 @@ class ConnectionStatus:
             self.last_contact = self.clock()
 
     def failed(self, error: BaseException) -> None:
-        """Note that a request failed."""
+        """Record that a request failed."""
         self.failures += 1
         self.failing = True
         self.last_error = error
@@ -130,12 +142,12 @@ class ConnectionStatus:
         self.on_failure()
 
     def recovered(self) -> None:
-        """Note that what failed works again."""
+        """Reset the failure count, because requests succeed again."""
         self.failing = False
         self.failures = 0
 
     def ended_by(self, error: BaseException) -> None:
-        """Note the bug that ended the informer."""
+        """Record the unexpected exception that stopped the informer."""
         self.last_error = error
         self.last_error_at = self.now()
 
@@ -151,7 +163,7 @@ class ConnectionStatus:
 
 
 def state_of(connection: ConnectionStatus | None, *, synced: bool, ended: bool, bad_data: bool) -> State:
-    """The state in one word. `bad_data`: the quarantine has a `failure`, or all objects are withheld."""
+    """Return the `Health.state` of a cache. `bad_data` means that its quarantine has a `failure` or holds every object."""
     if ended:
         return "stopped"
     if bad_data or (connection is not None and connection.failing):

@@ -1,3 +1,3 @@
-"""Puts a source, its checks and a cache together."""
+"""Combines a source, its checks and a cache into an informer, and shares informers through a factory."""
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 @frozen
 class _Selection:
-    """The objects that an informer follows."""
+    """The set of objects that an informer watches. A factory has one informer per selection."""
 
     resource: Resource
     namespace: str | tuple[str, ...]
@@ -47,7 +47,11 @@ class _Selection:
     shard: Shard | None
 
     def widened(self) -> _Selection:
-        """The same without the selectors that an object can leave. It keeps its name and its node, as it does its shard."""
+        """Return this selection without the selectors that an object can stop matching.
+
+        The shard and the field selectors on name and node are kept, because those properties of an object do not
+        change.
+        """
         terms = field_terms(self.field_selector)
         fixed = [term for term in terms if re.match(r"\s*(metadata\.name|spec\.nodeName==?[^=])", term)]
         return evolve(self, label_selector="", field_selector=",".join(fixed))
@@ -65,7 +69,7 @@ class _Selection:
 
 @frozen
 class _Decoding:
-    """The way in which an informer reads the objects in its selection."""
+    """The arguments of `InformerFactory.informer` that must be equal for two callers to share an informer."""
 
     model: type[Any] | None
     decode: Callable[[KubeObject], object] | None
@@ -89,26 +93,28 @@ def _one_or_several(namespace: str | Collection[str] | None) -> str | tuple[str,
 
 
 class InformerFactory:
-    """Informers that share a client, options and a lifetime; a bug in one ends them all.
+    """Creates shared informers that have a common API client, options and lifetime.
 
-    Use it as `async with InformerFactory(api) as factory:`. A host that has methods to start and stop calls
-    `await factory.start()` and `await factory.stop()` instead, from any tasks.
+    Use it as `async with InformerFactory(api) as factory:`. In an application with its own startup and shutdown
+    hooks, call `await factory.start()` and `await factory.stop()` instead, from any tasks.
 
-    An informer starts when it is asked for, and ends with the factory. Each is in degraded mode: an object is
-    quarantined when a check, its model or `decode` refuses it, or when it is no JSON.
+    An informer starts when it is first requested, and runs until the factory stops or `remove_informer` is called.
+    An unexpected exception in one informer stops all of them. Every informer runs in degraded mode: an object is
+    quarantined if it is not valid JSON, or if a check, the model or `decode` rejects it.
 
     Args:
-        api_client: an `ApiClient` of `kubernetes_asyncio` or of `kubernetes.aio`, or an API object such as `CoreV1Api`;
-            it stays the caller's to close.
-        options: for every informer.
-        on_unauthorized: awaited after each 401, to fetch a fresh token; see `ApiListerWatcher`.
-        wrap: wraps the source of every informer, below the degraded mode, such as with a filter of your own.
-        on_failure: called with the bug that ended a factory that was started with `start()`; may be a coroutine
-            function.
+        api_client: An `ApiClient` of `kubernetes_asyncio` or `kubernetes.aio`, or an API object such as `CoreV1Api`.
+            The caller remains responsible for closing it.
+        options: The options for every informer.
+        on_unauthorized: A coroutine function that is awaited after each 401 response, to refresh the credentials.
+        wrap: A function that wraps the source of every informer, for example in a filter. The wrapper sees the
+            objects before they are validated.
+        on_failure: Called with the unexpected exception that stopped a factory that was started with `start()`. It
+            may be a coroutine function.
 
     Raises:
-        TypeError: no client, or the blocking one of the official package; or `on_failure` cannot be called.
-        ValueError: the client has no server, since no configuration was loaded before it was made.
+        TypeError: `api_client` is not an async API client, or `on_failure` is not a function of one argument.
+        ValueError: The client has no server address, because it was created before any configuration was loaded.
     """
 
     def __init__(
@@ -132,10 +138,10 @@ class InformerFactory:
         self._informers: dict[_Selection, tuple[_Decoding, SharedInformer[Any]]] = {}
 
     async def __aenter__(self) -> Self:
-        """Start the factory; informers start when they are asked for.
+        """Start the factory. Each informer starts when it is first requested.
 
         Raises:
-            RuntimeError: it was entered or started before.
+            RuntimeError: The factory was already entered or started.
         """
         await self._new_lifetime().__aenter__()
         return self
@@ -143,25 +149,32 @@ class InformerFactory:
     async def __aexit__(
         self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /
     ) -> None:
-        """End all informers, within a second; raises what ended one of them when that was a bug."""
+        """Stop all informers within a second. If an unexpected exception stopped an informer, raise that exception."""
         await self._lifetime.__aexit__(et, e, tb)
 
     async def start(self) -> None:
-        """Start the factory without an `async with`, until `stop()`, which may be called from another task.
+        """Start the factory without `async with`. It runs until `stop()` is called, which may happen in another task.
 
         Raises:
-            RuntimeError: it was entered or started before.
+            RuntimeError: The factory was already entered or started.
         """
         await self._new_lifetime().start("lifetime of informers", self._on_failure)
 
     async def stop(self) -> None:
-        """End all informers of a factory that was started with `start()`, within a second. Safe to repeat, and before a
-        start; raises no bug.
+        """Stop all informers of a factory that was started with `start()`, within a second.
+
+        This is idempotent, and is a no-op before the start. It does not raise an informer's exception; `stopped()`
+        returns that.
+
+        Raises:
+            RuntimeError: The factory is running in an `async with` block.
         """
         await self._lifetime.stop()
 
     async def stopped(self) -> BaseException | None:
-        """Wait for the end; returns the bug that caused it, None when it was asked to end."""
+        """Wait until the factory has stopped. Return the unexpected exception that stopped it, or None after a normal
+        stop.
+        """
         return await self._lifetime.stopped()
 
     def _new_lifetime(self) -> BackgroundTasks:
@@ -237,36 +250,46 @@ class InformerFactory:
         managed_fields: bool = True,
         optional: bool = False,
     ) -> SharedInformer[Any]:
-        """Return the running informer of a resource and a selection; the same one when called again.
+        """Return the informer for a resource and a selection of its objects, starting it if it does not exist yet.
+
+        Calls with the same resource, namespace, selectors and shard return the same informer. The method does not
+        wait for the cache to sync.
 
         Args:
-            resource: what to follow.
-            model: the class of which readers, handlers and controllers get instances: an attrs class, a dataclass, a
-                msgspec Struct, a pydantic model, or a class of a client such as `V1Pod`. An object that does not fit is
-                quarantined. Without it, they get a `KubeObject`.
-            decode: in place of a model, makes the only value that is stored; what it raises quarantines that object.
-            namespace: only this one; None for all. Several, such as `["a", "b"]`, are one cache with one set of
-                handlers, for which an account needs no more than its permissions in each; see
-                `SharedInformer.add_namespace`.
-            label_selector: as in `kubectl -l`.
-            filter_labels: False for an aggregated API that takes the label selector as a query, True for one that ignores it;
-                by default its answers decide.
-            field_selector: as in `kubectl --field-selector`.
-            shard: only this part of the objects, for replicas that share the work. An object's shard is not that of its
-                owner, so what the objects own, or refer to, is to be followed without one.
-            checks: applied to each object before it is read, such as `checks.duration("spec.nodeDrainTimeout")`.
-            metadata_only: ask for objects that have nothing but metadata: together with `managed_fields=False`, a quarter of the
-                memory.
-            managed_fields: False leaves `metadata.managedFields` out of the objects, which are a third of many.
-            optional: the kind may not be installed. The informer is then synced and empty, with `health.installed` False, and
-                fills once it is.
+            resource: The resource to watch.
+            model: The class whose instances listers, handlers and controllers receive: an attrs class, a dataclass,
+                a msgspec Struct, a pydantic model, or a generated client class such as `V1Pod`. An object that does
+                not fit the class is quarantined. By default, they receive `KubeObject`s.
+            decode: An alternative to `model`: a function that converts a `KubeObject` into the value to cache. Only
+                that value is stored. If the function raises, the object is quarantined.
+            namespace: One namespace, a collection of namespaces, or None for all. A collection gives one lister and
+                one set of handlers, and requires RBAC permissions only in those namespaces.
+                `SharedInformer.add_namespace` can extend it later.
+            label_selector: A label selector, as for `kubectl -l`.
+            filter_labels: Whether to apply the label selector in the client too. Pass True for an aggregated API
+                that ignores the selector, and False for one that interprets it as a query. By default, this is
+                detected from the server's responses.
+            field_selector: A field selector, as for `kubectl --field-selector`.
+            shard: Watch only this shard of the objects, for replicas that divide the work. An object and its owner
+                are usually in different shards, so watch owned and referenced resources without a shard.
+            checks: Functions that validate each object before it is decoded, such as
+                `checks.duration("spec.nodeDrainTimeout")`.
+            metadata_only: If True, request only the objects' metadata. Together with `managed_fields=False`, this
+                needs about a quarter of the memory.
+            managed_fields: If False, drop `metadata.managedFields`, which makes up a third of many objects.
+            optional: If True, the resource need not be installed. While it is missing, the informer is synced and
+                empty, and `health.installed` is False. The cache fills once the resource is installed.
+
+        Returns:
+            The running informer.
 
         Raises:
-            RuntimeError: the factory was not entered, or has ended.
-            ValueError: the same selection was asked for with another `model`, `decode` or `checks`; a namespace that
-                cannot be; a check or a required attribute outside `metadata` together with `metadata_only`.
-            TypeError: no Resource, a namespace or selector that is no text, no Shard, a single check instead of several;
-                a model that cannot work, or one together with `decode`.
+            RuntimeError: The factory has not been started, or has stopped.
+            ValueError: The same selection was already requested with different values for the other arguments, a
+                namespace name is invalid, or `metadata_only` is combined with a check or a required model attribute
+                outside `metadata`.
+            TypeError: An argument has the wrong type, `checks` is a single check instead of a list, the model is not
+                supported, or both `model` and `decode` are given.
         """
         if not self._used:
             raise RuntimeError(
@@ -283,7 +306,8 @@ class InformerFactory:
             raise TypeError("pass model= or decode=, not both: a model is read by the library, decode is your own way")
         decoding = _Decoding(model, decode, as_checks(checks), metadata_only, managed_fields, optional, filter_labels)
         if metadata_only:
-            require_metadata_checks(decoding.checks)  # here, since behind a `wrap` the source cannot be recognised
+            # Checked here, because a `wrap` may hide `metadata_only` from the DegradedListerWatcher.
+            require_metadata_checks(decoding.checks)
         known = self._informers.get(selection)
         if known is not None:
             different = [name for name in fields_dict(_Decoding) if getattr(known[0], name) != getattr(decoding, name)]
@@ -352,7 +376,11 @@ class InformerFactory:
         return SharedInformer(source, options=self._options_of(selection))
 
     def _unselected(self, wide: _Selection, decoding: _Decoding, namespace: str, name: str) -> ListerWatcher[Any]:
-        """A source that ignores an informer's selectors: of one whole object, or without a name, of the metadata of all."""
+        """Return a source that ignores an informer's selectors, to find the objects that no longer match them.
+
+        With a `name`, the source serves that one object in full. Without a name, it serves the metadata of all
+        objects.
+        """
         if name:
             wide = evolve(wide, field_selector=f"{wide.field_selector},{name_selector(name)}".lstrip(","))
         else:
@@ -365,7 +393,9 @@ class InformerFactory:
         return evolve(self._options, name=f"{self._options.name} {selection}".strip())
 
     def _source(self, selection: _Selection, decoding: _Decoding, namespace: str) -> ListerWatcher[Any]:
-        """The source of one namespace, or of all: a client, then `wrap`, then the degraded mode."""
+        """Build the source for one namespace or for all: an `ApiListerWatcher`, inside `wrap`, inside the degraded
+        wrapper.
+        """
         client = ApiListerWatcher(
             self._api,
             selection.resource,
@@ -399,38 +429,43 @@ class InformerFactory:
         return degraded
 
     async def wait_for_sync(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - part of the error's text
-        """Return once every informer asked for so far is synced.
+        """Wait until all of the factory's current informers have synced.
+
+        The wait fails early if the server rejects an informer's requests three times in a row with 400, 401, 403,
+        405 or 422. Without a timeout, 404 counts too.
 
         Args:
-            timeout: seconds, for all together; None for any time, but as in `SharedInformer.wait_for_sync`, refusals
-                end it.
+            timeout: The maximum number of seconds to wait for all informers together, or None to wait indefinitely.
 
         Raises:
-            SyncError: names every informer that is not synced, and its last error.
+            SyncError: The timeout expired or the server kept rejecting requests. The message names each informer
+                that has not synced, with its last error.
         """
         await waiting.for_sync_of_all([scope for one in self.informers for scope in one.scopes.values()], timeout)
 
     @property
     def api_client(self) -> Any:
-        """The `ApiClient` that the informers share. Its type is `Any`, so that it fits the API classes of either package."""
+        """The `ApiClient` that the informers share. It is typed `Any`, so that the API classes of both client packages
+        accept it.
+        """
         return self._api
 
     @property
     def on_unauthorized(self) -> Callable[[], Awaitable[None]] | None:
-        """The function that renews the client's credentials, if one was given."""
+        """The function that refreshes the client's credentials after a 401, or None if none was given."""
         return self._on_unauthorized
 
     @property
     def informers(self) -> Sequence[SharedInformer[Any]]:
-        """Every informer asked for so far."""
-        known = [*self._informers.values()]  # in one step, since probes ask in threads of their own
+        """A snapshot of the informers that have been requested and not removed."""
+        known = [*self._informers.values()]  # copied atomically, because probes may read this from another thread
         return [informer for _, informer in known]
 
     def quarantined(self) -> Sequence[QuarantinedObject]:
-        """Every object that cannot be read, over all informers, ordered by resource and key."""
+        """Return the entries of the quarantined objects of all informers, sorted by resource and key."""
         entries = [entry for quarantine in self.quarantines() for entry in quarantine.values()]
         return sorted(entries, key=lambda entry: (str(entry.resource), entry.key))
 
     def quarantines(self) -> Sequence[Quarantine]:
-        """The quarantine of every informer asked for so far, such as to subscribe to it."""
+        """Return the quarantines of all current informers, for example in order to subscribe to them."""
         return [quarantine for informer in self.informers for quarantine in informer.quarantines]

@@ -1,4 +1,4 @@
-"""`ModelInformer`: an informer whose cache keeps each object with its instance of a model, and hands out the instance."""
+"""`ModelInformer`: an informer that caches each object together with its model instance, and gives users the instance."""
 
 from __future__ import annotations
 
@@ -18,12 +18,16 @@ from informer.models.reader import ModelledObject, Reader
 
 
 def instance_of(stored: Any) -> Any:
-    """Return what users get of a cached value: its instance if it has one, else the value."""
+    """Return the user's view of a cached value: its model instance if it has one, and otherwise the value itself."""
     return stored.instance if type(stored) is ModelledObject else stored
 
 
 class ModelInformer(SharedInformer[Any]):
-    """What `factory.informer(model=…)` returns. Controllers use `stored` and `add_stored_handler`, as with any informer."""
+    """The informer that `factory.informer(model=...)` returns.
+
+    Its lister and handlers deliver model instances. Controllers get the underlying objects through `stored` and
+    `add_stored_handler`, as with any informer.
+    """
 
     def __init__(
         self, source: ListerWatcher[Any] | PerNamespace[Any], reader: Reader[Any], options: InformerOptions
@@ -34,16 +38,16 @@ class ModelInformer(SharedInformer[Any]):
         self._queue_type = _InstanceQueue
 
     def add_index(self, name: str, values: Callable[[Any], Iterable[str]], /) -> Index[Any]:
-        """As in `SharedInformer`."""
+        """Add an index whose function receives model instances; see `SharedInformer.add_index`."""
         return super().add_index(name, _of_instance(values))
 
     async def wait_until(self, key: str, predicate: Callable[[Any], object], *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
-        """As in `SharedInformer`."""
+        """Wait until `predicate` is true of a model instance, and return the instance; see `SharedInformer.wait_until`."""
         return instance_of(await super().wait_until(key, _of_instance(predicate), timeout=timeout))
 
 
 def _of_instance(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    if is_asynchronous(function):  # as it is, to be refused
+    if is_asynchronous(function):  # left unwrapped, so that SharedInformer recognizes and rejects it
         return function
     return lambda stored: function(instance_of(stored))
 

@@ -18,31 +18,38 @@ if TYPE_CHECKING:
 
 @frozen(kw_only=True)
 class InformerOptions:
-    """Options of an informer; the defaults suit a controller.
+    """The settings of an informer. The defaults are suitable for a controller.
 
     Attributes:
-        initial_list: how all objects are fetched, at first and later: `list` pages through them; `stream` asks for a
-            streaming list (Kubernetes 1.32 and later serve them; others are recognised, within 60 s at the worst) and
-            spares server and client a large answer; `auto` does the same but gives up after 10 s.
-        consistent_first_list: False lets the server answer the first LIST from its cache, however far that lags
-            (`resourceVersion=0`). That spares etcd in large clusters before Kubernetes 1.31, but the informer may then
-            be synced without an object that exists, or with an old state of it.
-        resync_period: seconds after which every handler gets every object again, from the cache; None for never.
-        max_backlog: when more changes than this wait for a handler, they are merged by key.
-        registry: where metrics go; None for no metrics.
-        relist_period: seconds after which the server is listed again, give or take a tenth; None for never. Handlers
-            get only what differs. Nothing else finds an event that was lost on the way.
-        request_timeout: seconds that the server may take for a page of a list, or to open a watch. The 60 s and 10 s
-            of `initial_list` grow in proportion.
-        watch_timeout: seconds after which the server is asked to end a watch, at random up to twice as long. Whatever
-            its length, a watch that is silent for about 75 s gets a new connection.
-        max_bad: a LIST with more bad objects than this is refused; None for no limit. For the informers of a factory; a
-            `Quarantine` of your own has `max_entries`.
-        on_unhealthy: called with the `Health`, on the event loop, once the server has not confirmed the cache for
-            `unhealthy_after` seconds, and again each time that happens anew.
-        unhealthy_after: see `on_unhealthy`.
-        name: tells apart several informers of one resource, in metrics, log lines, errors and probes. A factory adds
-            the scope: `ns=shop labels=app=web`.
+        initial_list: How the first list and every relist are fetched. `list` uses paginated list requests. `stream`
+            uses a streaming list, which spares the server and the client a large response. Kubernetes 1.32 and later
+            support it; with another server, the informer falls back to `list` within 60 s. `auto` is like `stream`,
+            but falls back after 10 s.
+        consistent_first_list: If False, the server may serve the first list from its watch cache
+            (`resourceVersion=0`). That reduces the load on etcd in large clusters before Kubernetes 1.31, but the
+            informer may then sync with objects that are missing or outdated.
+        resync_period: The number of seconds between resyncs, in which every handler receives every cached object
+            again without any request. None disables resyncs.
+        max_backlog: If more changes than this are queued for a handler, they are merged by key.
+        registry: The Prometheus registry to publish metrics on, or None for no metrics.
+        relist_period: The number of seconds between periodic lists, with 10 % of jitter, or None for no periodic
+            lists. Handlers receive only the differences. This is the only way to recover from an event that was
+            silently lost.
+        request_timeout: The number of seconds that the server may take for one page of a list, or for opening a
+            watch. Raising it also raises the 60 s and 10 s of `initial_list` in proportion.
+        watch_timeout: The server is asked to end each watch after a random time between this number of seconds and
+            twice as long. Independently of that, a watch that is silent for about 75 s is reconnected.
+        max_bad: A list with more invalid objects than this fails, and the cache stays as it was. None means no
+            limit. This applies to a factory's informers; for your own `Quarantine`, use its `max_entries`.
+        on_unhealthy: Called on the event loop with the `Health` when the server has not confirmed the cache for
+            `unhealthy_after` seconds. It is called once per such outage.
+        unhealthy_after: The number of seconds without confirmation after which `on_unhealthy` is called.
+        name: Distinguishes informers of the same resource in metrics, log lines, errors and probes. A factory
+            appends the selection, such as `ns=shop labels=app=web`.
+
+    Raises:
+        ValueError: A value is out of range; for example, a period is shorter than one second.
+        TypeError: `on_unhealthy` is not a function of one argument.
     """
 
     initial_list: Literal["list", "stream", "auto"] = field(default="list")

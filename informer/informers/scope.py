@@ -1,4 +1,4 @@
-"""A scope: one list and watch, kept in one cache. An informer has one, or one for each of its namespaces."""
+"""`Scope`: one reflector and its cache. An informer has a single scope, or one scope for each of its namespaces."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ T = TypeVar("T")
 
 @frozen
 class PerNamespace(Generic[T]):
-    """The sources of an informer of several namespaces, as a factory describes them.
+    """Describes how to create the sources of an informer that watches a list of namespaces.
 
     Attributes:
-        namespaces: those to begin with.
-        source: makes the source of one namespace.
-        options: returns the options of one namespace, whose `name` says which.
+        namespaces: The initial namespaces.
+        source: Creates the source for one namespace.
+        options: Returns the options for one namespace, with a `name` that includes the namespace.
     """
 
     namespaces: Sequence[str]
@@ -41,12 +41,16 @@ class PerNamespace(Generic[T]):
 
 
 class Scope(Generic[T]):
-    """Keeps one cache equal to one source. It syncs, fails and recovers by itself, and has its own health and metrics.
+    """Keeps one cache in sync with one source.
+
+    Each scope syncs, fails and recovers independently of the others, and has its own health and metrics.
 
     Attributes:
-        connection: None before `begin`, as is `reflector`.
-        tasks: those that `start` has started.
-        wanted_by: how many callers want it. At 0 it is removed from its informer.
+        connection: The record of contacts and failures. It is None until `begin` is called.
+        reflector: The reflector that fills the cache. It is None until `begin` is called.
+        tasks: The tasks that `start` has created.
+        wanted_by: The number of callers that have requested this scope. It is 0 once the scope or its informer is
+            removed.
     """
 
     def __init__(self, source: ListerWatcher[T], options: InformerOptions, cache: Cache[T]) -> None:
@@ -60,7 +64,9 @@ class Scope(Generic[T]):
         self.wanted_by = 1
 
     def begin(self) -> None:
-        """Begin to have health and metrics; callers may wait for it from now on."""
+        """Create the reflector, health record and metrics, without starting any task. Callers may now wait for the
+        scope.
+        """
         options, cache = self.options, self.cache
         self.connection = ConnectionStatus(
             clock=asyncio.get_running_loop().time,
@@ -82,7 +88,7 @@ class Scope(Generic[T]):
         )
 
     def start(self, tasks: BackgroundTasks) -> None:
-        """List and watch, in tasks of the informer."""
+        """Start the reflector, and any resync and health timers, in the informer's task group."""
         assert self.reflector is not None
         assert self.connection is not None
         loops = {"reflector": self.reflector.run(lambda: tasks.ending)}
@@ -93,7 +99,7 @@ class Scope(Generic[T]):
         self.tasks = [tasks.spawn(loop, name) for name, loop in loops.items()]
 
     def end(self, bug: BaseException | None = None) -> None:
-        """Note that its tasks have ended, and wake every caller that waits."""
+        """Record that the scope's tasks have ended, and wake all callers that are waiting for the scope."""
         self.tasks = []
         if self.connection is not None and bug is not None:
             self.connection.ended_by(bug)
@@ -102,28 +108,30 @@ class Scope(Generic[T]):
         self.cache.end()
 
     async def relist(self) -> None:
-        """As in `SharedInformer`."""
+        """List the most recent state, and return once it is in the cache."""
         assert self.reflector is not None
         await self.reflector.relist()
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str) -> bool | None:
-        """As in `SharedInformer`."""
+        """Return whether the source would serve an object with this namespace, labels and UID, or None if that is
+        unknown.
+        """
         selects: Callable[[str, Mapping[str, str], str], bool | None] | None = getattr(self.source, "selects", None)
         return None if selects is None else selects(namespace, labels, uid)
 
     @property
     def quarantine(self) -> Quarantine | None:
-        """The quarantine of its source, if that has one."""
+        """The source's quarantine, or None if the source has none."""
         return getattr(self.source, "quarantine", None)
 
     @property
     def installed(self) -> bool:
-        """False while it is empty because its optional kind is not installed."""
+        """False while the resource is optional and not installed in the cluster."""
         return self.cache.version != NOT_INSTALLED
 
     @property
     def size(self) -> int:
-        """Objects in the store."""
+        """The number of cached objects."""
         return len(self.cache.state.items)
 
     @property
@@ -133,11 +141,11 @@ class Scope(Generic[T]):
 
     @property
     def last_error(self) -> BaseException | None:
-        """The latest failure of a request, or the bug that ended it."""
+        """The error of the latest failed request, or the unexpected exception that stopped the scope."""
         return None if self.connection is None else self.connection.last_error
 
     def sync_error_text(self) -> str:
-        """Say in one line why it cannot be read."""
+        """Return one line that explains why the cache cannot be read yet."""
         if self.cache.synced:
             return f"{self.name} is synced, but an index is still being built"
         if self.last_error is not None:
@@ -147,7 +155,7 @@ class Scope(Generic[T]):
 
     @property
     def health(self) -> Health:
-        """Its present health; safe to read from any thread."""
+        """The scope's current health. It is safe to read from any thread."""
         cache, state, connection = self.cache, self.cache.state, self.connection
         failure: BaseException | None = getattr(self.quarantine, "failure", None)
         error = self.last_error if failure is None or cache.ended else failure
@@ -168,7 +176,7 @@ class Scope(Generic[T]):
 
 
 def display_name(resource: Resource, options: InformerOptions) -> str:
-    """The resource and, in brackets, the name of the options."""
+    """Return the name for logs and errors: the resource, followed by `options.name` in parentheses if that is set."""
     return f"{resource} ({excerpt(options.name)})" if options.name else str(resource)
 
 
@@ -179,11 +187,14 @@ async def _resync(cache: Cache[T], period: float) -> None:
 
 
 async def _report_silence(connection: ConnectionStatus, options: InformerOptions, health: Callable[[], Health]) -> None:
-    """Call `on_unhealthy` once for each time that the server has not confirmed the cache for too long."""
+    """Call `on_unhealthy` once per period in which the server has not confirmed the cache for `unhealthy_after`
+    seconds.
+    """
     assert options.on_unhealthy is not None
     reported = False
     while True:
-        # Two times are compared, and no spans: what rounding leaves of a span may be too short to move a virtual clock at all.
+        # Compare points in time instead of durations. Rounding could leave a remaining duration too small to advance a
+        # virtual clock, and this loop would then spin.
         now, due = connection.clock(), connection.last_contact + options.unhealthy_after
         if now < due:
             reported = False

@@ -1,6 +1,7 @@
-"""`SharedInformer`: one set of handlers and indexes over one scope, or over one for each namespace.
+"""`SharedInformer`: one set of handlers and indexes over a single scope, or over one scope per namespace.
 
-A `Scope` lists and watches, the `Lister` reads, and `waiting` waits; this module joins them.
+A `Scope` lists and watches, the `Lister` reads the caches, and the `waiting` module implements the waits. This
+module connects them and manages their lifetime.
 """
 
 from __future__ import annotations
@@ -53,19 +54,25 @@ T = TypeVar("T")
 
 
 class SharedInformer(Generic[T]):
-    """Keeps a cache of what a source serves, and tells handlers of every change.
+    """Keeps a cache of a source's objects up to date, and notifies handlers of every change.
 
-    Single-use. `async with informer:` starts it, and leaving the body ends it; or `await informer.start()` and
-    `await informer.stop()`, from any tasks. A second start raises. Troubles of the server, the network, permissions and
-    objects are never crashes: they are tried again and shown in `health`. Only a bug ends an informer: then the body of
-    `async with` is cancelled and the plain exception raised from it; after `start()`, `on_failure` is called with it,
-    and `stopped()` returns it.
+    Run it with `async with informer:`, or call `await informer.start()` and `await informer.stop()` from any tasks.
+    An informer can be started only once. `InformerFactory.informer` returns informers that are already running.
+
+    Server errors, network errors and missing RBAC permissions never stop an informer. It retries with exponential
+    backoff and reports them in `health`. Only a programming error stops it. In that case the `async with` block is
+    cancelled and raises the original exception. After `start()`, the exception is passed to `on_failure` and
+    returned by `stopped()` instead.
 
     Args:
-        source: an `ApiListerWatcher`, perhaps in a `DegradedListerWatcher`, or anything else that lists and watches.
-        options: see `InformerOptions`.
-        on_failure: called with the bug that ended an informer that was started with `start()`; may be a coroutine
-            function.
+        source: Any `ListerWatcher`, such as an `ApiListerWatcher` or a `ListWatch`. Wrap it in a
+            `DegradedListerWatcher` to validate the objects.
+        options: The informer's settings. The default is `InformerOptions()`.
+        on_failure: Called with the unexpected exception that stopped an informer that was started with `start()`. It
+            may be a coroutine function.
+
+    Raises:
+        TypeError: `on_failure` is not a function of one argument.
     """
 
     def __init__(
@@ -79,10 +86,11 @@ class SharedInformer(Generic[T]):
         require_takes(on_failure, 1, "on_failure")
         self._options = InformerOptions() if options is None else options
         self._on_failure = on_failure
-        self._lifetime: BackgroundTasks | None = None  # its own, or that of a factory
+        self._lifetime: BackgroundTasks | None = None  # the informer's own task group, or its factory's
         self._in_factory = False
-        self._tasks = BackgroundTasks()  # of its scopes and handlers; together one task of the lifetime
-        self._task: asyncio.Task[None] | None = None  # that one task, while it runs
+        # The tasks of the scopes and handlers. This whole group runs inside `_task`, a single task of `_lifetime`.
+        self._tasks = BackgroundTasks()
+        self._task: asyncio.Task[None] | None = None  # None before the start and after the end
         self._begun = False
         self._removed = False
         self._controller_handlers: list[Registration] = []
@@ -90,11 +98,12 @@ class SharedInformer(Generic[T]):
         self._bug: BaseException | None = None
         self._handlers: HandlerRegistry[T] = HandlerRegistry()
         self._indexes: dict[str, Callable[[T], Iterable[str]]] = {}
-        # By namespace, or the only one under "". For this package; users have `lister` and `health.namespaces`.
+        # The scopes by namespace, or the single scope under "". This is internal; users have `lister` and
+        # `health.namespaces`.
         self.scopes: dict[str, Scope[T]] = {}
-        self._caches: dict[str, Cache[T]] = {}  # theirs, and those that are still being removed
+        self._caches: dict[str, Cache[T]] = {}  # the scopes' caches, plus those of namespaces that are being removed
         self._removals: dict[str, asyncio.Task[None]] = {}
-        # Set by a factory if objects can leave the selection; see `InformerFactory._unselected`.
+        # A factory sets this if objects can stop matching the selectors; see `InformerFactory._unselected`.
         self.unselected: Callable[[str, str], ListerWatcher[T]] | None = None
         self._per_namespace = source if isinstance(source, PerNamespace) else None
         if isinstance(source, PerNamespace):
@@ -106,10 +115,11 @@ class SharedInformer(Generic[T]):
         self._resource = first.resource
         self._shard: Shard | None = getattr(first, "shard", None)
         self._origin = origin_of(first)
-        # For this package: the values as the caches have them. Of an informer with a model, users get the instances.
+        # `stored` is internal, and returns the cached values unchanged. With a model, `lister` returns their instances
+        # instead.
         self.stored = self._lister = Lister(self.resource, self._caches, self._origin.namespace)
         self.reader: Reader[T] | None = None
-        self.decode: object = None  # as it was passed to a factory
+        self.decode: object = None  # the `decode` argument of `InformerFactory.informer`
         self._queue_type: type[DeltaQueue[T]] = DeltaQueue
 
     def __repr__(self) -> str:
@@ -118,10 +128,10 @@ class SharedInformer(Generic[T]):
     # ------------------------------------------------------------------ start and end
 
     async def __aenter__(self) -> Self:
-        """Start; does not wait for the sync.
+        """Start the informer, without waiting for its cache to sync.
 
         Raises:
-            RuntimeError: it was started before.
+            RuntimeError: The informer was already started.
         """
         lifetime = self._live_in(BackgroundTasks())
         await lifetime.__aenter__()
@@ -131,15 +141,16 @@ class SharedInformer(Generic[T]):
     async def __aexit__(
         self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /
     ) -> None:
-        """End, within a second; raises what ended the informer when that was a bug."""
+        """Stop the informer within a second. If an unexpected exception stopped it, raise that exception."""
         assert self._lifetime is not None
         await self._lifetime.__aexit__(et, e, tb)
 
     async def start(self) -> None:
-        """Start without a body, until `stop()`; does not wait for the sync.
+        """Start the informer without `async with`, and without waiting for its cache to sync. It runs until `stop()` is
+        called.
 
         Raises:
-            RuntimeError: it was started before.
+            RuntimeError: The informer was already started.
         """
         lifetime = self._live_in(BackgroundTasks())
         try:
@@ -147,16 +158,20 @@ class SharedInformer(Generic[T]):
         except asyncio.CancelledError:
             self._end(None)
             raise
-        if lifetime.ending:  # stopped by another task meanwhile
+        if lifetime.ending:  # another task has called `stop()` in the meantime
             self._end(None)
         else:
             self._begin(lifetime)
 
     async def stop(self) -> None:
-        """End what `start()` has started, within a second. Safe to repeat, and before a start; raises no bug.
+        """Stop an informer that was started with `start()`, within a second.
+
+        This is idempotent, and is a no-op before the start. It does not raise the informer's exception; `stopped()`
+        returns that.
 
         Raises:
-            RuntimeError: it belongs to a factory, or to the body of an `async with`.
+            RuntimeError: The informer is running in an `async with` block, or belongs to a factory. For a factory's
+                informer, use `InformerFactory.remove_informer`.
         """
         if self._in_factory:
             raise RuntimeError(f"the informer of {self.name} belongs to a factory; stop the factory")
@@ -164,16 +179,18 @@ class SharedInformer(Generic[T]):
             await self._lifetime.stop()
 
     def start_in(self, lifetime: BackgroundTasks) -> None:
-        """Start as one of several tasks with a common lifetime: for a factory. Others call `start()` or use `async with`.
+        """Start the informer as one task of a factory's task group. This is internal; use `start()` or `async with`.
 
         Raises:
-            RuntimeError: it was started before.
+            RuntimeError: The informer was already started.
         """
         self._begin(self._live_in(lifetime))
         self._in_factory = True
 
     async def stopped(self) -> BaseException | None:
-        """Wait for the end; returns the bug that caused it, None when it was asked to end."""
+        """Wait until the informer has stopped. Return the unexpected exception that stopped it, or None after a normal
+        stop.
+        """
         await self._ended.wait()
         return self._bug
 
@@ -245,20 +262,26 @@ class SharedInformer(Generic[T]):
 
     @property
     def lister(self) -> Lister[T]:
-        """The read side of the cache."""
+        """The `Lister` that reads this informer's cache."""
         return self._lister
 
     def add_index(self, name: str, values: Callable[[T], Iterable[str]], /) -> Index[T]:
-        """Add an index, at any time: `values(obj)` are the strings under which to find an object.
+        """Add an index to the cache, before or after the informer has started.
 
-        An object for which the function returns None or an empty list is under no value; nor is one for which it raises
-        or returns something else, which is logged. It runs on the event loop, so it must be quick.
+        If the cache is large, the index is built in the background. Until it is complete, reading it raises
+        `NotSyncedError`, and `wait_for_sync()` waits for it.
 
-        With many objects in the cache it is built in slices; until then reading it raises NotSyncedError, and
-        `wait_for_sync()` waits for it.
+        Args:
+            name: The name to pass to `Lister.by_index`.
+            values: A function that returns the strings under which to index an object, or None or `[]` to leave the
+                object out. It runs on the event loop, so it must be fast. If it raises or returns anything else, the
+                error is logged, the object is left out, and reads of this index with `require_complete=True` raise.
+
+        Returns:
+            The index, which can be read as `index["value"]`.
 
         Raises:
-            ValueError: there is an index of that name.
+            ValueError: An index with this name already exists.
             TypeError: `values` is a coroutine function.
         """
         if is_asynchronous(values):
@@ -283,21 +306,35 @@ class SharedInformer(Generic[T]):
         in_thread: bool = False,
         name: str = "",
     ) -> Registration:
-        """Add a handler, which is called for every change, at any time: every object comes first as an initial add.
+        """Add an event handler, before or after the informer has started.
 
-        Functions may be plain or coroutine functions. A plain one runs on the event loop and must not block; with
-        `in_thread` it runs in a thread that belongs to this handler. Calls of one handler come one at a time and in
-        order; handlers do not wait for each other. A task that a function starts and returns is not waited for, but its
-        failure is logged. A change is in the store before any handler is called for it. O(objects) after the sync.
+        The handler first receives an add for every cached object, which takes O(objects), and then every change. Its
+        calls are made one at a time and in order, and it never delays another handler. A change is in the cache
+        before any handler is called for it.
 
-        `on_delete` is called for objects that were deleted or left the selection, `on_update(obj, obj)` at a resync.
-        `on_quarantined(old, entry)` is called for one that cannot be read any more, but still exists; an `on_add` after it
-        replaces the earlier object.
+        Each callback may be a plain function or a coroutine function. A plain function runs on the event loop and
+        must not block, unless `in_thread` is True. If a callback raises, the error is logged and delivery continues.
+        If it returns a task, that task is not awaited, but its failure is logged.
+
+        Args:
+            on_add: Called with an object that is new, or that has recovered from quarantine. After a recovery, the
+                object replaces any state that the handler saw before the quarantine.
+            on_update: Called with the old and the new state. In a resync, both are the same object.
+            on_delete: Called with the last known state of an object that was deleted or no longer matches the
+                selectors.
+            on_change: Called for every change, with an `Added`, `Updated`, `Removed` or `Quarantined`.
+            on_quarantined: Called for an object that still exists but is invalid, with the state that was cached
+                until now (or None) and the quarantine entry.
+            in_thread: If True, the callbacks run in a thread that belongs to this handler, so they may block.
+            name: The handler's name in log lines. The default is the name of its first callback.
+
+        Returns:
+            A handle for waiting until the handler has synced, and for removing it.
 
         Raises:
-            TypeError: there is no function, one that does not take the arguments, or a coroutine function with
-                `in_thread`.
-            InformerError: the informer has ended.
+            TypeError: No callback is given, a callback does not accept its arguments, or `in_thread` is combined
+                with a coroutine function.
+            InformerError: The informer has stopped.
         """
         functions = [f for f in (on_add, on_update, on_delete, on_quarantined, on_change) if f is not None]
         if not functions:
@@ -309,7 +346,11 @@ class SharedInformer(Generic[T]):
         return self._add_handler(name, callbacks, self._new_queue(self._queue_type), in_thread=in_thread)
 
     def add_stored_handler(self, on_change: Callable[[Change[Any]], object], name: str) -> Registration:
-        """Add a handler that gets the values as the caches have them: for a controller. Others call `add_handler`."""
+        """Add the handler of a controller, singleton or drain. This is internal; use `add_handler`.
+
+        The handler receives the cached values instead of model instances. While it is registered,
+        `InformerFactory.remove_informer` refuses to remove this informer.
+        """
         callbacks = Callbacks(None, None, None, on_change, None)
         handler = self._add_handler(name, callbacks, self._new_queue(DeltaQueue), in_thread=False)
         self._controller_handlers.append(handler)
@@ -328,11 +369,14 @@ class SharedInformer(Generic[T]):
         return [*self._handlers.registered]
 
     def changes(self) -> AbstractAsyncContextManager[AsyncIterator[Change[T]]]:
-        """Iterate over the changes, every object first as an initial add (O(objects)); ends with the informer or the
-        context.
+        """Return an async context manager that yields an async iterator of the cache's changes.
+
+        The iterator first yields an `Added` for every cached object, which takes O(objects). It ends when the
+        informer stops or the context is left.
 
         Raises:
-            InformerError: the informer has ended; from the iterator, when a bug ended it.
+            InformerError: The informer has already stopped. The iterator also raises this if an unexpected exception
+                stops the informer.
         """
         return self._changes()
 
@@ -358,17 +402,19 @@ class SharedInformer(Generic[T]):
     # ------------------------------------------------------------------ waiting
 
     async def wait_for_sync(self, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - part of the error's text
-        """Return once the first complete list is in the store, and every index is built.
+        """Wait until the first complete list is in the cache and every index is built.
 
-        Three refusals in a row that waiting does not fix (400, 401, 403, 405, 422) end it. So does 404, but only
-        without a timeout: the CRD may still be created. The informer itself goes on trying in any case.
+        The wait fails early after three consecutive errors that retrying does not fix (400, 401, 403, 405 or 422).
+        Without a timeout, 404 counts too; with a timeout it does not, because the CRD may still be created. The
+        informer itself keeps retrying in every case.
 
         Args:
-            timeout: seconds; None for any time.
+            timeout: The maximum number of seconds to wait, or None to wait indefinitely.
 
         Raises:
-            SyncError: not synced in time, or refused; says what the server answered last.
-            InformerError: the informer was not started.
+            SyncError: The timeout expired, or the server kept rejecting requests. The message includes the last
+                error.
+            InformerError: The informer has not been started, or was removed from its factory.
         """
         self._require_started()
         if self._per_namespace is None:
@@ -379,22 +425,24 @@ class SharedInformer(Generic[T]):
 
     @property
     def readable(self) -> bool:
-        """True once it is synced and every index is built, as `wait_for_sync` waits for."""
+        """Whether the cache has synced and every index is built, which is what `wait_for_sync` waits for."""
         return not self._removed and all(scope.cache.readable for scope in self._all())
 
     def sync_error_text(self) -> str:
-        """Say in one line why this informer is not synced."""
+        """Return one line that explains why this informer has not synced."""
         return "; ".join(scope.sync_error_text() for scope in self._all() if not scope.cache.readable)
 
     def selects(self, obj: object, /) -> bool | None:
-        """True when the informer follows such an object, False when its namespace, labels or shard are others, None
-        when only the server can tell, as with a field selector.
+        """Return whether an object matches this informer's namespaces, selectors and shard.
 
         Args:
-            obj: a `KubeObject`, a dict, or an object of a client, such as the answer to a write.
+            obj: A `KubeObject`, a dict, or a generated client's object, such as the response to a write.
+
+        Returns:
+            True or False, or None if only the server can tell, as with a field selector.
 
         Raises:
-            TypeError: it has no metadata.
+            TypeError: The object has no metadata.
         """
         identity = _namespace_labels_and_uid(obj)
         answers = {scope.selects(*identity) for scope in self._all()}
@@ -408,20 +456,21 @@ class SharedInformer(Generic[T]):
         timeout: float,  # noqa: ASYNC109 - as above
         namespace: str | None = None,
     ) -> None:
-        """Return once the cache is at least at that version: read your own write.
+        """Wait until the cache has reached a `resourceVersion`, so that you can read your own write.
 
-        The version of an object that the informer does not follow may never come: ask `selects(obj)` first. A DELETE
-        has no version to wait for: see `wait_until`.
+        The version of an object that this informer does not watch may never arrive, so check `selects(obj)` first. A
+        delete has no version to wait for; use `wait_until` instead.
 
         Args:
-            resource_version: of the answer to the write.
-            timeout: seconds.
-            namespace: of the object, for an informer of several: the others may stay at an older version for a minute.
+            resource_version: The `resourceVersion` from the response to the write.
+            timeout: The maximum number of seconds to wait.
+            namespace: The object's namespace. Pass it if the informer watches a list of namespaces, because the
+                other namespaces may stay at an older version for a minute.
 
         Raises:
-            ValueError: the version is no decimal, so it has no order.
-            TimeoutError: not in time.
-            InformerError: the informer was not started, or ended before.
+            ValueError: The version is not a decimal number, so it cannot be compared.
+            TimeoutError: The timeout expired.
+            InformerError: The informer has not been started, or stopped before it reached the version.
         """
         self._require_started()
         if namespace:
@@ -437,23 +486,27 @@ class SharedInformer(Generic[T]):
         *,
         timeout: float | None = None,  # noqa: ASYNC109 - as above
     ) -> T | None:
-        """Return the object under a key once `predicate(obj)` is true; with None in its place once there is none.
+        """Wait until a predicate is true of one object, or of its absence.
 
-        To wait for a deletion: `await informer.wait_until(pod.key, lambda obj: obj is None or obj.uid != pod.uid)`,
-        since another object of that name may follow at once. The predicate sees each state that reaches the cache; it
-        runs on the event loop, and what it raises is raised here. While the object is withheld there is no state to
-        see.
+        To wait for a deletion, use `await informer.wait_until(pod.key, lambda obj: obj is None or obj.uid !=
+        pod.uid)`, because another object with the same name may be created immediately.
 
         Args:
-            key: `namespace/name`, or `name` when cluster-scoped: `obj.key`.
-            predicate: gets the object, or None when there is none.
-            timeout: seconds; None for any time.
+            key: The object's key, as in `obj.key`: `namespace/name`, or `name` for a cluster-scoped object.
+            predicate: Called on the event loop with each state that reaches the cache, or with None if the object
+                does not exist. It is not called while the object is quarantined. Its exceptions propagate to the
+                caller.
+            timeout: The maximum number of seconds to wait, or None to wait indefinitely.
+
+        Returns:
+            The object that satisfied the predicate, or None if the object's absence did.
 
         Raises:
-            ValueError: the key has no namespace and the resource has, or the other way round.
+            ValueError: The key lacks a namespace for a namespaced resource, or has one for a cluster-scoped
+                resource.
             TypeError: `predicate` is a coroutine function.
-            TimeoutError: not in time.
-            InformerError: the informer was not started, or ended before.
+            TimeoutError: The timeout expired.
+            InformerError: The informer has not been started, or stopped before the predicate was true.
         """
         self._require_started()
         return await waiting.for_object(self._scope_of(key.rpartition("/")[0]), key, predicate, timeout)
@@ -461,7 +514,7 @@ class SharedInformer(Generic[T]):
     # ------------------------------------------------------------------ scopes
 
     def _all(self) -> Sequence[Scope[T]]:
-        return [*self.scopes.values()]  # in one step, since probes ask in threads of their own
+        return [*self.scopes.values()]  # copied atomically, because probes may read this from another thread
 
     def _scope_of(self, namespace: str) -> Scope[T]:
         scope = self.scopes.get("" if self._per_namespace is None else namespace)
@@ -477,17 +530,24 @@ class SharedInformer(Generic[T]):
         return scope
 
     async def add_namespace(self, namespace: str, /, *, timeout: float | None = None) -> None:  # noqa: ASYNC109 - as above
-        """Follow one more namespace; returns once it is synced. Reads have its objects from then on, and handlers get
-        them as initial adds. Does nothing if it is followed already.
+        """Start watching one more namespace, and wait until it has synced.
+
+        The lister then includes the namespace's objects, and handlers receive them as initial adds. If the namespace
+        is already watched, this only waits for its sync.
+
+        Args:
+            namespace: The name of the namespace.
+            timeout: The maximum number of seconds to wait, or None to wait indefinitely.
 
         Raises:
-            TypeError: the informer was not made for several namespaces, with
-                `factory.informer(resource, namespace=[…])`.
-            SyncError: as `wait_for_sync`; then the namespace is not followed.
-            ValueError: no name of one namespace.
+            TypeError: The informer was not created with a list of namespaces, as in `factory.informer(resource,
+                namespace=[...])`.
+            SyncError: The timeout expired, or the server kept rejecting requests. The namespace is then not added.
+            ValueError: `namespace` is not a valid namespace name.
+            RuntimeError: The informer has stopped.
         """
         make = self._require_several()
-        if not namespace:  # a source would take it for all of them, and each object would be there twice
+        if not namespace:  # an empty name would mean all namespaces, so objects would be cached twice
             raise ValueError(
                 f"add_namespace needs the name of one namespace, not {namespace!r}; of a Namespace it is obj.name"
             )
@@ -500,7 +560,7 @@ class SharedInformer(Generic[T]):
         else:
             scope = self._add_scope(namespace, make.source(namespace), make.options(namespace))
             scope.begin()
-            if self._tasks.entered:  # else it starts with the others
+            if self._tasks.entered:  # otherwise `_run` starts it together with the other scopes
                 scope.start(self._tasks)
         try:
             await waiting.for_sync(scope, timeout)
@@ -512,11 +572,14 @@ class SharedInformer(Generic[T]):
             raise
 
     async def remove_namespace(self, namespace: str, /) -> None:
-        """Stop following a namespace. Handlers get a delete for each of its objects, as these leave the selection.
+        """Stop watching a namespace. Handlers receive a delete for each of its objects.
+
+        Args:
+            namespace: The name of the namespace.
 
         Raises:
-            TypeError: as `add_namespace`.
-            ValueError: it is not followed.
+            TypeError: The informer was not created with a list of namespaces.
+            ValueError: The informer does not watch this namespace.
         """
         self._require_several()
         scope = self._scope_of(namespace)
@@ -524,12 +587,12 @@ class SharedInformer(Generic[T]):
         del self.scopes[namespace]
         removal = self._removals[namespace] = create_task(self._remove(namespace, scope))
         removal.add_done_callback(lambda _: self._removals.pop(namespace))
-        await asyncio.shield(removal)  # half of it would leave objects that nothing updates any more
+        await asyncio.shield(removal)  # an interrupted removal would leave stale objects in the cache
 
     async def _remove(self, namespace: str, scope: Scope[T]) -> None:
         await self._tasks.cancel(scope.tasks)
         scope.end()
-        _, deletes = await scope.cache.collect().build(TimeSlice(), initial=False)  # as for an empty list
+        _, deletes = await scope.cache.collect().build(TimeSlice(), initial=False)  # diff against an empty list
         self._caches.pop(namespace, None)  # already gone if the whole informer was removed meanwhile
         self._handlers.put_list(deletes, awaited=scope.cache.awaited)
 
@@ -539,11 +602,13 @@ class SharedInformer(Generic[T]):
         return self._per_namespace
 
     async def relist(self) -> None:
-        """Ask the server for the newest state now; returns when it is in the store. Changes arrive as usual.
-        O(objects), as any LIST.
+        """List the most recent state from the server, and wait until it is in the cache.
+
+        Handlers receive the differences as ordinary changes, and quarantined objects are validated again. The cost
+        is that of a full list.
 
         Raises:
-            InformerError: the informer is not running.
+            InformerError: The informer is not running.
         """
         if not self._begun or self._ending:
             raise InformerError(f"the informer of {self.name} is not running")
@@ -551,7 +616,11 @@ class SharedInformer(Generic[T]):
         self._require_not_removed()
 
     def reconnect(self, *, silent_for: float) -> None:
-        """Open the watch again if nothing has come for so many seconds, though something should have. It costs one request."""
+        """Reopen the watch if it has been silent although you expect an event. This costs one request and no list.
+
+        Args:
+            silent_for: The watch is reopened only if it has received nothing for at least this many seconds.
+        """
         for scope in self._all():
             if scope.reflector is not None:
                 scope.reflector.reconnect(silent_for=silent_for)
@@ -560,7 +629,7 @@ class SharedInformer(Generic[T]):
 
     @property
     def quarantines(self) -> Sequence[Quarantine]:
-        """The quarantines of its bad objects; none without a `DegradedListerWatcher`."""
+        """The informer's quarantines: one per watch, or none if its source is not a `DegradedListerWatcher`."""
         return [scope.quarantine for scope in self._all() if scope.quarantine is not None]
 
     @property
@@ -570,27 +639,27 @@ class SharedInformer(Generic[T]):
 
     @property
     def name(self) -> str:
-        """The resource and, in brackets, what tells this informer from others: `pods.v1 (ns=shop labels=app=web)`."""
+        """The name in logs and errors: the resource and what distinguishes this informer, as in `pods.v1 (ns=shop)`."""
         return display_name(self.resource, self._options)
 
     @property
     def shard(self) -> Shard | None:
-        """The part of all objects that it follows; None for all."""
+        """The shard of the objects that this informer watches, or None if it is not sharded."""
         return self._shard
 
     @property
     def size(self) -> int:
-        """Objects in the store."""
+        """The number of cached objects."""
         return sum(scope.size for scope in self._all())
 
     @property
     def backlog(self) -> int:
-        """The longest queue of changes that wait for a handler."""
+        """The number of changes that are queued for the handler that is furthest behind."""
         return self._handlers.backlog
 
     @property
     def health(self) -> Health:
-        """Its present health; safe to read at any time and from any thread."""
+        """The informer's current health. It is safe to read at any time and from any thread."""
         scopes = self.scopes.copy()
         if self._removed:
             return REMOVED
@@ -604,9 +673,10 @@ class SharedInformer(Generic[T]):
 async def _run(
     tasks: BackgroundTasks, handlers: HandlerRegistry[T], scopes: Mapping[str, Scope[T]], name: str, server: str
 ) -> None:
-    """Run the tasks of an informer until cancelled, or one fails.
+    """Run an informer's tasks until this task is cancelled or one of them fails.
 
-    No method: the traceback of the cancellation would keep the informer in memory after its end.
+    This is not a method, because the traceback of the cancellation would refer to `self` and keep the stopped
+    informer in memory.
     """
     with logs.working_for(server):
         async with tasks:
@@ -618,7 +688,9 @@ async def _run(
 
 
 def _count_merged(scopes: Mapping[str, Scope[T]], count: int) -> None:
-    """Count changes that a handler was spared. Only scopes have metrics, so the first counts for all."""
+    """Count the changes that were merged away in a handler's queue. Metrics belong to scopes, so the first scope
+    records them.
+    """
     for scope in islice(scopes.values(), 1):
         scope.cache.recorder.merged(count)
 

@@ -1,4 +1,4 @@
-"""Waiting for scopes: for their sync, a version, or a state of one object. `SharedInformer` documents each."""
+"""Waits for scopes to sync, to reach a version, or to see a state of one object. `SharedInformer` has the public API."""
 
 # ruff: noqa: ASYNC109 - a timeout is part of the error's text
 
@@ -17,14 +17,16 @@ from informer.informers.scope import Scope
 
 T = TypeVar("T")
 
-# Answers to wrong credentials, permissions and selectors, which stay wrong until they are changed. So many in a row end
-# a `wait_for_sync`.
+# The statuses for wrong credentials, RBAC permissions or selectors, which retrying does not fix. `_MAX_REFUSALS` of
+# them in a row make `wait_for_sync` fail.
 _REFUSALS = frozenset({400, 401, 403, 405, 422})
 _MAX_REFUSALS = 3
 
 
 async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaitable[None]]) -> None:
-    """Wait in all scopes at once, until the first failure. A scope that is removed meanwhile no longer counts."""
+    """Run `wait` for all scopes concurrently, and raise the first failure. A scope that is removed meanwhile is
+    ignored.
+    """
 
     async def one(scope: Scope[T]) -> None:
         try:
@@ -33,7 +35,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
             if scope.wanted_by:
                 raise
 
-    if len(scopes) == 1:  # as nearly always: no task
+    if len(scopes) == 1:  # the common case needs no extra task
         await one(scopes[0])
         return
     waits = [create_task(one(scope)) for scope in scopes]
@@ -44,7 +46,7 @@ async def for_each(scopes: Sequence[Scope[T]], wait: Callable[[Scope[T]], Awaita
 
 
 async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -> None:
-    """Return once every scope can be read; a SyncError names each that cannot."""
+    """Wait until every scope can be read. On failure, raise a SyncError that names each scope that cannot."""
     clock = asyncio.get_running_loop().time
     begun = clock()
     try:
@@ -55,7 +57,7 @@ async def for_sync_of_all(scopes: Sequence[Scope[Any]], timeout: float | None) -
 
 
 async def for_sync(scope: Scope[T], timeout: float | None) -> None:
-    """Return once the first list is in the store, and every index is built."""
+    """Wait until the first list is in the store and every index is built."""
     cache, connection = scope.cache, scope.connection
     assert connection is not None
     refused = _count_refusals(connection, _REFUSALS if timeout is not None else _REFUSALS | {404})
@@ -69,7 +71,9 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
 
 
 async def for_relist(scope: Scope[T], timeout: float) -> bool:
-    """List again. Returns False if that takes too long, or the server keeps refusing; the scope goes on trying then."""
+    """Relist, and return False if that exceeds `timeout` or keeps failing with 403 or 404. The scope itself keeps
+    retrying.
+    """
     assert scope.connection is not None
     connection = scope.connection
 
@@ -92,7 +96,7 @@ async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
 
 
 def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> Callable[[], bool]:
-    """Return a function that is true once enough refusals in a row have come from now on to end a `wait_for_sync`."""
+    """Return a predicate that becomes true after `_MAX_REFUSALS` further consecutive failures with one of `statuses`."""
     seen, refusals = connection.failures, 0
 
     def refused() -> bool:
@@ -106,7 +110,7 @@ def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> C
 
 
 async def for_version(scope: Scope[T], resource_version: str, timeout: float) -> None:
-    """Return once the cache is at least at that version."""
+    """Wait until the cache has reached `resource_version` or a later version."""
     if not isinstance(resource_version, str) or not is_decimal(resource_version):
         raise ValueError(f"resource version {resource_version!r} is no decimal number, so it cannot be ordered")
     wanted = int(resource_version)
@@ -126,14 +130,16 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float) ->
 async def for_object(
     scope: Scope[T], key: str, predicate: Callable[[T | None], object], timeout: float | None
 ) -> T | None:
-    """Return the object under a key, or None, once the predicate is true of it."""
+    """Wait until `predicate` is true of the object with this key, or of None if it does not exist, and return that
+    value.
+    """
     if scope.source.resource.namespaced != ("/" in key):
         wanted = "namespace/name" if scope.source.resource.namespaced else "name"
         raise ValueError(f"{key!r} is no key of {scope.source.resource}; it is written {wanted!r}, as obj.key")
-    if is_asynchronous(predicate):  # what it returns would be taken for true
+    if is_asynchronous(predicate):  # the coroutine that it returns would always be truthy
         raise TypeError("the predicate of wait_until must be a plain function, not a coroutine function")
     cache, found = scope.cache, False
-    checked: object = ...  # the item that the predicate had last
+    checked: object = ...  # the item that the predicate was last called for
     value: T | None = None
 
     def reached() -> bool:

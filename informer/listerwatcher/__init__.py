@@ -1,3 +1,5 @@
-"""The protocol between a source of objects and a cache, and the rules that all sources share."""
+"""The `ListerWatcher` protocol between a source of objects and a cache, the rules that all sources share, and
+`ListWatch`.
+"""
 
 from __future__ import annotations

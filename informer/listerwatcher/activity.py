@@ -1,6 +1,7 @@
-"""Lets the client tell its caller about the connection, though the sources between them pass on nothing but objects.
+"""A side channel through which the HTTP client reports connection activity to the reflector and the pager.
 
-A context variable, since the wrappers in between are the program's own: they copy, rebuild and serialize options and pages.
+The listener travels in a context variable instead of in the options or pages. User-written wrappers sit between the
+client and the reflector, and they may copy, rebuild or serialize options and pages, which would lose the listener.
 """
 
 from __future__ import annotations
@@ -14,34 +15,36 @@ from attrs import frozen
 
 @frozen
 class Listener:
-    """The functions that the client calls.
+    """The callbacks through which the client reports activity.
 
     Attributes:
-        on_progress: events or new objects have arrived, even if a filter lets none of them through.
-        on_connection: a watch is open over a connection, which can die in silence. The argument is the number of the
-            client's other open watches. A source in memory never calls it.
+        on_progress: Called when events or new objects have arrived, even if a filter drops all of them.
+        on_connection: Called when a watch has opened over a network connection, which could later die without an
+            error. The argument is the number of the client's other open watches. In-memory sources never call it.
     """
 
     on_progress: Callable[[], None] = lambda: None
     on_connection: Callable[[int], None] = lambda _others: None
 
 
-# In a list that is emptied at the end: a pooled connection keeps a copy of the context, and with the listener a whole cache.
+# The listener is wrapped in a list that `reported_to` empties on exit. A pooled connection keeps a copy of the context,
+# and would otherwise keep the listener, and through it a whole cache, in memory.
 _listener: ContextVar[Sequence[Listener]] = ContextVar("informer.activity", default=())
 
 
 def listener() -> Listener:
-    """Return the listener of this context, or one that does nothing."""
+    """Return the listener of the current context, or a no-op listener if none is set."""
     return next(iter(_listener.get()), Listener())
 
 
 @contextmanager
 def reported_to(new: Listener) -> Iterator[None]:
-    """Set the listener of the requests that begin in this context."""
+    """Report the activity of the requests that start inside the `with` block to the listener `new`."""
     before, current = _listener.get(), [new]
     _listener.set(current)
     try:
         yield
     finally:
         current.clear()
-        _listener.set(before)  # `reset` would raise where the garbage collector closes an abandoned task
+        # Not `reset`, which raises if the garbage collector closes an abandoned task in another context.
+        _listener.set(before)

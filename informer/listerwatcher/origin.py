@@ -1,4 +1,4 @@
-"""Where the objects of a source come from. Our own sources tell it; it is no part of the protocol."""
+"""The server and namespace that a source reads from. Only the library's own sources provide this information."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from attrs import frozen
 
 @frozen
 class Origin:
-    """Each attribute is empty if it is not known.
+    """The server and namespace that a source reads from.
 
     Attributes:
-        server: Its address.
-        namespace: The only one that is listed.
+        server: The API server's address, or an empty string if it is unknown.
+        namespace: The single namespace that the source lists. It is empty if the source lists all namespaces, or if
+            that is unknown.
     """
 
     server: str = ""
@@ -19,6 +20,6 @@ class Origin:
 
 
 def origin_of(source: object) -> Origin:
-    """Return the origin of any source."""
+    """Return the origin of a source, or an empty `Origin` if the source does not provide one."""
     origin = getattr(source, "_origin", None)
     return origin if isinstance(origin, Origin) else Origin()

@@ -1,4 +1,4 @@
-"""Reads the pages of a LIST from any source, an item at a time."""
+"""Reads a paginated list from any source, and passes its items to a callback one at a time."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, On
 T = TypeVar("T")
 
 EMPTY_PAGES = 100
-"""So many empty pages end a LIST: a few are legal, but each costs a request."""
+"""The number of empty pages after which a list fails. A few empty pages are legal, but each one costs a request."""
 
 
 async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T]) -> Page[T]:
-    """Fetch a page, call `on_item` with each item as early as the source allows, and return the page without items."""
+    """Fetch one page, pass each item to `on_item` as early as the source allows, and return the page without its items."""
     fetch: Callable[..., Awaitable[Page[T]]] = source.list
-    # Only a method that names the argument: a wrapper that passes on `**kwargs` expects to find the items in the page.
+    # Pass `on_item` only if the method declares that parameter. A wrapper that merely forwards `**kwargs` expects to
+    # find the items in the returned page.
     streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
     page = await (fetch(options, on_item=on_item) if streams else fetch(options))
     if isinstance(page, dict | list):
@@ -41,10 +42,11 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
 async def pages(
     source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T], *, name: str = ""
 ) -> AsyncIterator[Page[T]]:
-    """Fetch the pages of a LIST, beginning with that of `options`, and yield each once `on_item` has had its items.
+    """Fetch all pages of a list, starting at `options`, and yield each page after passing its items to `on_item`.
 
     Raises:
-        ApiError: also when the server repeats itself; `name` stands for the source then, by default its resource.
+        ApiError: The source failed, or the server keeps repeating pages. The error about repeated pages calls the
+            source `name`, which defaults to its resource.
     """
     pager = _Pager(source, name or str(source.resource))
     while True:
@@ -57,7 +59,7 @@ async def pages(
 
 @define
 class _Pager(Generic[T]):
-    """Fetches the pages of one LIST, and ends it if the server sends the same ones again and again (kubescape#3859)."""
+    """Fetches the pages of one list, and fails if the server's pagination loops forever (kubescape#3859)."""
 
     _source: ListerWatcher[T]
     _name: str
@@ -66,10 +68,11 @@ class _Pager(Generic[T]):
     _empty: int = 0
 
     async def fetch(self, options: ListOptions, on_item: OnItem[T]) -> Page[T]:
-        """Fetch the next page, as `list_each` does.
+        """Fetch the next page and pass its items to `on_item`.
 
         Raises:
-            ApiError: also when it begins like an earlier one, has the same token, or is one empty page too many.
+            ApiError: The source failed, the page has the same first key or continue token as an earlier page, or the
+                list has reached `EMPTY_PAGES` empty pages.
         """
         first_key: str | None = None
         active = False

@@ -1,7 +1,7 @@
-"""The `ListerWatcher` protocol between a source of objects and a cache: LIST pages, WATCH streams, and their items.
+"""The `ListerWatcher` protocol between a source of objects and a cache, with its options, pages and events.
 
-Wrap a source to filter or change what it brings, or write another one for tests. Each item has the object's identity
-beside its value, so T needs no metadata of its own, and an unreadable object still has a key.
+Wrap a source to filter or transform its objects, or implement a new source. Each item carries the object's identity
+next to its value, so the value's type needs no metadata, and an object that cannot be decoded still has a key.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ NOT_IN_A_CLUSTER = "the object is not in a cluster; correct it at its source"
 
 
 class Item(Struct, Generic[T_co], gc=False, frozen=True):
-    """One good object as the source saw it: identity beside the decoded value.
+    """A valid object from a list or a watch, together with its identity.
 
     Attributes:
-        key: `namespace/name`, or `name` when cluster-scoped.
-        uid: tells an object from another one that later has the same key.
-        resource_version: as the server wrote it; versions that are no decimals have no order.
-        labels: for label selectors of a lister.
-        object: the value, as decoded.
-        digest: a hash of the bytes `object` was decoded from (`objects.content_digest`), 0 when unknown; tells an
-            unchanged object on a relist where `object` itself cannot be compared.
+        key: `namespace/name`, or `name` for a cluster-scoped object.
+        uid: The object's UID, which distinguishes it from a later object with the same key.
+        resource_version: The object's `resourceVersion`. Only versions that are decimal numbers can be ordered.
+        labels: The labels that a lister's label selectors match against.
+        object: The value to cache.
+        digest: A hash of the JSON that `object` was decoded from, or 0 if that is unknown. It lets a relist
+            recognize an unchanged object whose type cannot be compared.
     """
 
     key: str
@@ -55,7 +55,14 @@ class Item(Struct, Generic[T_co], gc=False, frozen=True):
 
 @frozen
 class Withheld:
-    """One bad object, which exists on the server and is kept out of the cache. `entry` has its problems."""
+    """A marker for an invalid object, which exists at the source but is kept out of the cache.
+
+    Attributes:
+        key: `namespace/name`, or `name` for a cluster-scoped object.
+        uid: The object's UID.
+        resource_version: The `resourceVersion` of the invalid state.
+        entry: The quarantine entry, which lists the object's problems.
+    """
 
     key: str
     uid: str
@@ -65,7 +72,14 @@ class Withheld:
 
 @frozen
 class Deleted(Generic[T_co]):
-    """The server deleted the object, or it left the selection. `last` is None when its final state does not decode."""
+    """A watch event for an object that was deleted, or that no longer matches the selectors.
+
+    Attributes:
+        key: `namespace/name`, or `name` for a cluster-scoped object.
+        uid: The object's UID.
+        resource_version: The `resourceVersion` in the event.
+        last: The object's final state, or None if that state cannot be decoded.
+    """
 
     key: str
     uid: str
@@ -75,13 +89,13 @@ class Deleted(Generic[T_co]):
 
 @frozen
 class Bookmark:
-    """The version that a stream has reached, without a change of an object.
+    """A watch event that advances the `resourceVersion` without changing an object.
 
     Attributes:
-        resource_version: where the stream is now.
-        initial_events_end: this bookmark marks a streaming list as complete.
-        unidentifiable: how many objects without a usable key this stands for. They cannot be withheld under a key, yet
-            the cache is incomplete from here on. 0 for a bookmark of the server.
+        resource_version: The version that the watch has reached.
+        initial_events_end: True if this bookmark marks the end of the initial events of a streaming list.
+        unidentifiable: The number of objects without a usable key that this bookmark replaces. Such objects cannot
+            be quarantined, but they make the cache incomplete. It is 0 for a bookmark that the server sent.
     """
 
     resource_version: str
@@ -89,19 +103,20 @@ class Bookmark:
     unidentifiable: int = 0
 
 
-# What a watch yields. ADDED and MODIFIED are both an Item: the store decides which it is. ERROR is raised as ApiError.
+# The events of a watch. ADDED and MODIFIED both become an Item, because the store knows whether it has the object. An
+# ERROR event is raised as an ApiError.
 Event: TypeAlias = Item[T_co] | Withheld | Deleted[T_co] | Bookmark
 
 
 @frozen
 class Page(Generic[T_co]):
-    """One page of a LIST.
+    """One page of a list.
 
     Attributes:
-        items: good and withheld objects, in the server's order.
-        resource_version: the version of the whole list.
-        continue_token: non-empty when there are more pages.
-        unidentifiable: how many items had no usable key.
+        items: The valid and the withheld objects, in the server's order.
+        resource_version: The `resourceVersion` of the whole list.
+        continue_token: The token for the next page, or an empty string on the last page.
+        unidentifiable: The number of items that were skipped because they had no usable key.
     """
 
     items: Sequence[Item[T_co] | Withheld]
@@ -112,13 +127,18 @@ class Page(Generic[T_co]):
 
 @frozen(kw_only=True)
 class ListOptions:
-    """The parameters of one LIST request.
+    """The parameters of one list request.
 
     Attributes:
-        resource_version: None or `""` for the newest state, `"0"` for any state at hand, else for one not older.
-        limit: page size; None asks for everything at once.
-        continue_token: the next page; never sent together with a resource version (the server refuses that).
-        request_timeout: seconds that the server may take for the whole page.
+        resource_version: None or `""` asks for the most recent state, `"0"` for any state that the server has
+            cached, and any other version for a state that is not older than that version.
+        limit: The maximum number of items in the page, or None for all items in one response.
+        continue_token: The token from the previous page. The API server rejects a token together with a
+            `resource_version`, so the two are never sent together.
+        request_timeout: The number of seconds that the server may take for the whole page.
+
+    Raises:
+        ValueError: `limit` is less than 1.
     """
 
     resource_version: str | None = None
@@ -134,13 +154,14 @@ class ListOptions:
 
 @frozen(kw_only=True)
 class WatchOptions:
-    """The parameters of one WATCH request.
+    """The parameters of one watch request.
 
     Attributes:
-        resource_version: where to begin; what happened up to it is known.
-        timeout: seconds after which the server is asked to end the stream (`timeoutSeconds`).
-        send_initial_events: a streaming list: all objects first, then the marked bookmark, then changes (KEP-3157).
-        request_timeout: seconds until the watch must be open.
+        resource_version: The watch delivers the changes after this version.
+        timeout: The number of seconds after which the server should end the watch (`timeoutSeconds`).
+        send_initial_events: True to request a streaming list (KEP-3157): first all existing objects, then a bookmark
+            with `initial_events_end`, then the changes.
+        request_timeout: The number of seconds that opening the watch may take.
     """
 
     resource_version: str
@@ -150,11 +171,19 @@ class WatchOptions:
 
 
 class ListerWatcher(Protocol[T_co]):
-    """A source of objects. Nothing to open or close between calls: a connection belongs to the context of `watch()`.
+    """The protocol for a source of objects, like client-go's `ListerWatcher`.
 
-    It may also have the members `selects`, `shard` and `metadata_only` of `ApiListerWatcher`, and one that wraps another should
-    pass them on: without them, `SharedInformer.selects()` cannot tell. Its `list` may also take `on_item`, as that of
-    `ApiListerWatcher` does: without it, a whole page is in memory before the first of its objects is decoded.
+    A source is never opened or closed as a whole. A watch's connection belongs to the context manager that `watch()`
+    returns.
+
+    A source may also have the following optional members. A wrapper should pass on those of the source that it
+    wraps.
+
+    - `selects`, `shard` and `metadata_only`, as on `ApiListerWatcher`. Without `selects`, `SharedInformer.selects`
+      returns None.
+    - `in_cluster`. If it is False, no kubectl command is suggested for a quarantined object.
+    - An `on_item` keyword argument of `list`, as on `ApiListerWatcher`. Without it, a whole page is in memory before
+      its first object is decoded.
     """
 
     @property
@@ -163,16 +192,27 @@ class ListerWatcher(Protocol[T_co]):
         ...
 
     async def list(self, options: ListOptions, /) -> Page[T_co]:
-        """Fetch one page.
+        """Fetch one page of a list.
+
+        Args:
+            options: The version, page size, continue token and timeout of the request.
 
         Raises:
-            ApiError: the server refused.
-            OSError, TimeoutError, aiohttp.ClientError: there was no (whole) answer.
+            ApiError: The server rejected the request.
+            OSError, TimeoutError, aiohttp.ClientError: No complete response arrived.
         """
         ...
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[T_co]]]:
-        """Open a stream; leaving the context closes the connection. Raises as `list` does, and on an ERROR event."""
+        """Return a context manager that opens a watch, yields an iterator of its events, and closes the watch on exit.
+
+        Args:
+            options: The version to start from, and the timeouts.
+
+        Raises:
+            ApiError: The server rejected the request, or sent an ERROR event.
+            OSError, TimeoutError, aiohttp.ClientError: The connection failed.
+        """
         ...
 
 

@@ -1,58 +1,66 @@
-"""How long each request to the API server may take, in seconds. docs/limits.md has the same numbers.
+"""The timeouts of requests to the API server, in seconds. docs/limits.md documents the same values.
 
-    request          first byte   end                        silence
-    page of a LIST   REQUEST      REQUEST
-    WATCH            REQUEST      its length + WATCH_GRACE   `watch_silence`, or MISSED_BOOKMARKS
-    streaming list   REQUEST      as a WATCH                 `stream_silence`, until it is complete
-    an Event         EVENT        EVENT
+    request          first byte   whole request                  silence
+    page of a list   REQUEST      REQUEST
+    watch            REQUEST      timeoutSeconds + WATCH_GRACE   `watch_silence`, or MISSED_BOOKMARKS
+    streaming list   REQUEST      same as a watch                `stream_silence`, until the list is complete
+    write an Event   EVENT        EVENT
     any other        ONE_OBJECT   ONE_OBJECT
 
-Evictions take a timeout as an argument, and requests for a lease get theirs from its renew deadline.
+Evictions take their timeout as an argument, and Lease requests derive theirs from the renew deadline.
 """
 
 from __future__ import annotations
 
 CONNECT = 10.0
-"""For a free connection of the client's pool and for the TCP and TLS handshakes, together."""
+"""The total time for getting a connection from the client's pool and for the TCP and TLS handshakes."""
 REQUEST = 120.0
-"""The default of `request_timeout`. A server may filter for long before its first byte, and a proxy may hold back the
-headers of a watch until its first bookmark, which takes a minute."""
+"""The default `request_timeout`. It is long because a server may filter for a long time before it sends the first byte,
+and because a proxy may buffer a watch's headers until the first bookmark, which takes a minute.
+"""
 WATCH = 300.0
-"""The default of `watch_timeout`: the server is asked to end each watch after this to twice as long."""
+"""The default `watch_timeout`. Each watch requests a random `timeoutSeconds` between this value and twice this value.
+"""
 WATCH_GRACE = 30.0
-"""A watch may last this much longer than was asked for before it counts as dead."""
+"""How long a watch may outlast its `timeoutSeconds` before its connection is considered dead."""
 SLOW_CALL_GRACE = 60.0
 """How long a call of a source may outlast its timeout before a warning is logged. This exceeds `WATCH_GRACE`, so that a
 source which enforces its timeouts fails first."""
 WATCH_OVERDUE = 15.0
-"""A silent watch that has not ended this long after it was due gets a new connection, once, before it counts as dead."""
+"""A silent watch that is still open this long after its `timeoutSeconds` is reconnected once before it is considered
+dead.
+"""
 WATCH_SILENCE = 75.0
-"""A watch that is silent for this long gets a new connection. Servers that send bookmarks do so every minute."""
+"""A watch that receives nothing for this long is reconnected. Servers that send bookmarks send one every minute."""
 RENEWALS_PER_SECOND = 5
-"""How many silent watches of one client get a new connection in a second, on average at most."""
+"""The maximum average number of silent watches that one client reconnects per second."""
 MISSED_BOOKMARKS = 3
-"""So many bookmarks at a steady pace are needed before any can be missed, and so many missed in a row end the watch."""
+"""After this many evenly spaced bookmarks, more are expected. A watch that then misses this many in a row is closed."""
 ONE_OBJECT = 30.0
-"""To read or write one object, or to read a discovery document."""
+"""The timeout for reading or writing one object, or for reading a discovery document."""
 EVENT = 10.0
-"""To write an Event, for which the next ones wait."""
+"""The timeout for writing an Event. It is short because Events are written one at a time, so later Events have to wait.
+"""
 ERROR_BODY = 5.0
-"""For the text of a refusal, whose status has come already."""
+"""The timeout for reading the body of an error response after its HTTP status has arrived."""
 
 
 def stream_silence(initial_list: str, request_timeout: float) -> float:
-    """Return the silence after which a streaming list will never be marked complete: by default 60 s, or 10 s for `auto`."""
+    """Return how long an incomplete streaming list may be silent before it is abandoned: by default 60 s, or 10 s for
+    `auto`.
+    """
     return max(request_timeout, REQUEST) / (12 if initial_list == "auto" else 2)
 
 
 def watch_silence(other_watches: int) -> float:
-    """Return the silence after which a watch gets a new connection.
+    """Return how long a watch may be silent before it is reconnected.
 
-    It grows with the number of the client's watches. That bounds the rate, and spreads those that were opened together.
+    The time grows with the number of the client's other watches. That limits the rate of reconnections, and it
+    staggers watches that were opened together.
     """
     return WATCH_SILENCE + other_watches / RENEWALS_PER_SECOND
 
 
 def longest_watch(watch_timeout: float) -> float:
-    """Return the time after which any watch has ended or has been given up."""
+    """Return the maximum lifetime of a watch, after which the server has ended it or the client has abandoned it."""
     return 2 * watch_timeout + WATCH_GRACE
