@@ -930,10 +930,13 @@ async def test_watch_timeout(chance: float, length: float) -> None:
 # ---------------------------------------------------------------------- health, logs, metrics
 
 
+HEALTHY_WATCHES = [[20, Bookmark("11"), ...]] * 40
+
+
 async def test_log_of_an_outage(caplog: pytest.LogCaptureFixture) -> None:
     """When an outage goes on, it should be logged at once and then sparsely, and its end once; a later one again at once."""
     no = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
-    source = Source([START, *[no] * 12, [40, no], [20, Bookmark("11"), FOREVER]])
+    source = Source([START, *[no] * 12, [40, no], *HEALTHY_WATCHES])
     with caplog.at_level(logging.INFO, logger="informer"):
         async with running(source) as one:
             await one.until(1000)
@@ -969,7 +972,7 @@ AILING = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
 )
 async def test_log_of_another_cause(errors: list[Exception], said: list[int], caplog: pytest.LogCaptureFixture) -> None:
     """When the cause of an outage changes, that should be logged at once, but not for ever if two causes take turns."""
-    async with running(Source([START, *errors, [20, Bookmark("11"), FOREVER]])) as one:
+    async with running(Source([START, *errors, *HEALTHY_WATCHES])) as one:
         await one.until(10_000)
     assert [record.failures for record in caplog.records] == [*said, len(errors)]
     assert "answers again" in caplog.records[-1].getMessage()

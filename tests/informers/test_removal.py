@@ -229,19 +229,20 @@ async def test_a_thousand_cycles(server: FakeApiServer, registry: CollectorRegis
         gc.collect()
         return Counter(map(type, gc.get_objects()))
 
-    async def cycle(number: int) -> None:
-        informer = factory.informer(WIDGETS, label_selector=f"cycle!={number}", model=Widget)
+    async def cycle(number: int, model: type | None) -> None:
+        informer = factory.informer(WIDGETS, label_selector=f"cycle!={number}", model=model)
         await informer.add_handler(on_add=lambda _: None).wait_for_sync(timeout=5)
         await asyncio.sleep(1)
         assert fake.open_watches == 1
         await factory.remove_informer(informer)
 
     async with server.api_client() as api, InformerFactory(api, options=options, wrap=lambda _: fake) as factory:
-        await cycle(-1)
+        for number in range(1000, 1300):  # fills the bounded caches of compiled selectors and of `typing`
+            await cycle(number, Widget)
         tasks, series, before = asyncio.all_tasks(), generate_latest(registry), census()
         for number in range(1000):
-            await cycle(number)
+            await cycle(number, Widget if number % 5 == 0 else None)
         await asyncio.sleep(3600)  # the event loop keeps a cancelled timer until it is due
         growth = census() - before
         assert (asyncio.all_tasks(), generate_latest(registry), fake.open_watches) == (tasks, series, 0)
-    assert {kind: count for kind, count in growth.items() if count >= 100} == {}
+    assert {kind: count for kind, count in growth.items() if count >= 50} == {}
