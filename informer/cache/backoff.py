@@ -42,7 +42,10 @@ class RetryDelays:
     _interrupted: asyncio.Event = field(factory=asyncio.Event, init=False, repr=False, eq=False)
 
     def next(self, retry_after: float | None = None) -> float:
-        """Return the next delay in seconds. The delay is at least the server's `retry_after`, up to `RETRY_AFTER_CAP`."""
+        """Return the next delay in seconds.
+
+        The delay is at least the server's `retry_after`, up to `RETRY_AFTER_CAP`.
+        """
         delay = min(self.cap, self.base * 2.0 ** min(self._steps, 32))
         delay += self.rng() * delay
         if retry_after is not None:

@@ -92,7 +92,10 @@ class IdleTimeout:
         self._set_timer()
 
     def interrupt_at(self, when: float) -> None:
-        """End the block at the event loop's time `when`, even if events are arriving. This replaces any earlier call."""
+        """End the block at the event loop's time `when`, even if events are arriving.
+
+        This replaces any earlier call.
+        """
         self._interrupt_at = when
         self._set_timer()
 

@@ -322,7 +322,10 @@ def _index(name: str, state: State[T]) -> IndexData[T]:
 
 
 def _union(parts: Sequence[dict[str, T]]) -> dict[str, T]:
-    """Merge dicts into a new dict. Each one is copied in a single atomic step, so other threads may be writing to it."""
+    """Merge dicts into a new dict.
+
+    Each one is copied in a single atomic step, so other threads may be writing to it.
+    """
     union = parts[0].copy() if parts else {}
     for part in parts[1:]:
         union |= part
@@ -347,7 +350,9 @@ def _require_complete(states: Sequence[State[T]], namespace: str | None = None, 
 
 
 def _require_complete_index(name: str, states: Sequence[State[T]]) -> None:
-    """Raise `IncompleteError` if any object is missing from an index, including one that the index function failed for."""
+    """Raise `IncompleteError` if any object is missing from an index, including one that the index
+    function failed for.
+    """
     indexes = [_index(name, state) for state in states]  # an unknown index name is reported first
     _require_complete(states)
     if failed := [key for index in indexes for key in [*index.failed]]:

@@ -608,7 +608,9 @@ def describe(error: BaseException, resource: Resource) -> str:
 
 
 def _requested_delay(error: Exception, delay: float) -> float:
-    """Return the part of a backoff delay that the server requested: its Retry-After, or the whole delay for a bare 429."""
+    """Return the part of a backoff delay that the server requested: its Retry-After, or the whole
+    delay for a bare 429.
+    """
     if not isinstance(error, ApiError):
         return 0.0
     return min(delay, error.retry_after or (delay if error.status == 429 else 0.0))

@@ -123,7 +123,10 @@ class StreamingLists:
         self._unfinished += 1
 
     def on_error(self, error: Exception) -> bool:
-        """Record that a stream failed. Return True if the server cannot stream lists, so the fallback needs no backoff."""
+        """Record that a stream failed.
+
+        Return True if the server cannot stream lists, so the fallback needs no backoff.
+        """
         self._failed += 1
         status, reason = (error.status, error.reason) if isinstance(error, ApiError) else (0, "")
         if status in {400, 405, 422}:
@@ -319,7 +322,9 @@ class ReflectorState:
         return watch or WatchRecord(self.version, now, ends_at=now + seconds)
 
     def on_renewal(self, watch: WatchRecord) -> None:
-        """Record that a watch's connection was abandoned because it was silent, so the next request renews the watch."""
+        """Record that a watch's connection was abandoned because it was silent, so the next request
+        renews the watch.
+        """
         self.renewing = watch
         self.renewals.on_renewal(self.version)
 

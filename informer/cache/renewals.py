@@ -65,7 +65,10 @@ class Renewals:
         self._on_trial = first_without_end
 
     def on_error(self, version: str, now: float, *, expired: bool) -> None:
-        """Record that a watch from `version` failed. Pause renewals if a renewal let that version expire (`expired`)."""
+        """Record that a watch from `version` failed.
+
+        Pause renewals if a renewal let that version expire (`expired`).
+        """
         costs_a_list = version == self._renewed_from or now < self._paused_until
         if expired and costs_a_list and now > self._bookmark_at + _BOOKMARK_SECONDS:
             self._paused_until = now + PAUSE_SECONDS

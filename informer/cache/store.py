@@ -1,4 +1,6 @@
-"""`Cache`: applies the reflector's lists and events to the `State`, notifies the handlers, and wakes waiting callers."""
+"""`Cache`: applies the reflector's lists and events to the `State`, notifies the handlers, and
+wakes waiting callers.
+"""
 
 from __future__ import annotations
 

@@ -21,8 +21,8 @@ class Added(Struct, Generic[T_co], frozen=True):
 
     Attributes:
         object: The object.
-        initial: True if the object was in the informer's first list, or was already cached when the handler was
-            added.
+        initial: True if the object was in the first list of its informer or namespace, or was already cached when
+            the handler was added.
     """
 
     object: T_co

@@ -196,7 +196,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return entry if item.resource_version and raw is not None and same_content(raw, item.object.raw) else None
 
     def seen_again(self, entry: QuarantinedObject) -> QuarantinedObject:
-        """Update `last_seen` and `times_seen` of an object that was received again unchanged, and return the new entry."""
+        """Update `last_seen` and `times_seen` of an object that was received again unchanged, and
+        return the new entry.
+        """
         again = evolve(entry, last_seen=self._now(), times_seen=entry.times_seen + 1)
         self._entries[entry.key] = again
         self._note(entry.key)
@@ -245,7 +247,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         return entry
 
     def drop_if_replaced(self, key: str, uid: str) -> None:
-        """Clear the entry under `key` as deleted if it has a different UID, which means that the object was recreated."""
+        """Clear the entry under `key` as deleted if it has a different UID, which means that the
+        object was recreated.
+        """
         entry = self._entries.get(key)
         if entry is not None and uid and entry.uid and uid != entry.uid:
             self.clear(key, Transition.DELETED)
@@ -331,7 +335,10 @@ class Quarantine(Mapping[str, QuarantinedObject]):
 
 
 def _differs(old: QuarantinedObject, new: QuarantinedObject) -> bool:
-    """Return whether the problems, deletion timestamp or finalizers differ. Other changes do not concern subscribers."""
+    """Return whether the problems, deletion timestamp or finalizers differ.
+
+    Other changes do not concern subscribers.
+    """
     return (old.problems, old.metadata.deletion_timestamp, tuple(old.metadata.finalizers)) != (
         new.problems,
         new.metadata.deletion_timestamp,

@@ -79,7 +79,9 @@ class QuarantineLog:
 
     @property
     def pause(self) -> float:
-        """The number of seconds until `log_due` should be called again, so that reminders are spread over the interval."""
+        """The number of seconds until `log_due` should be called again, so that reminders are
+        spread over the interval.
+        """
         return self.interval / self.lines if self._histories else self.interval
 
     def add(self, entry: QuarantinedObject) -> None:
@@ -136,7 +138,10 @@ class QuarantineLog:
         )
 
     def _log_end(self, key: str, now: float) -> None:
-        """Log a recovery or deletion once it is due. It is a WARNING, so that it is visible at the default log level."""
+        """Log a recovery or deletion once it is due.
+
+        It is a WARNING, so that it is visible at the default log level.
+        """
         history = self._histories[key]
         if history.next_end > now:
             return

@@ -1,4 +1,6 @@
-"""`scan`: lists a resource once and reports the objects that an informer would quarantine, for a preflight or a CI job."""
+"""`scan`: lists a resource once and reports the objects that an informer would quarantine, for a
+preflight or a CI job.
+"""
 
 from __future__ import annotations
 

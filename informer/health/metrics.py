@@ -38,7 +38,10 @@ class Observed(Protocol):
 
 
 class Recorder:
-    """The interface for counting an informer's activity. This base class is a no-op, for informers without a registry."""
+    """The interface for counting an informer's activity.
+
+    This base class is a no-op, for informers without a registry.
+    """
 
     def request(self, verb: str, outcome: str) -> None:
         """Count a finished list or watch request."""

@@ -33,7 +33,7 @@ class Health:
             or the clean end of a watch. Opening a watch also counts, unless the preceding watches delivered nothing.
             Before the first contact, this is the time since the informer started.
         last_error: A description of the latest failure, or None if there has been none.
-        last_error_at: The time of the latest failed request, in UTC.
+        last_error_at: The time of the latest failure, in UTC.
         consecutive_failures: The number of failed requests since the server was last known to be healthy.
         all_withheld: True if there are several objects and all of them are quarantined. That suggests a wrong check
             or `decode` function.
@@ -163,7 +163,10 @@ class ConnectionStatus:
 
 
 def state_of(connection: ConnectionStatus | None, *, synced: bool, ended: bool, bad_data: bool) -> State:
-    """Return the `Health.state` of a cache. `bad_data` means that its quarantine has a `failure` or holds every object."""
+    """Return the `Health.state` of a cache.
+
+    `bad_data` means that its quarantine has a `failure` or holds every object.
+    """
     if ended:
         return "stopped"
     if bad_data or (connection is not None and connection.failing):

@@ -1,4 +1,6 @@
-"""`ModelInformer`: an informer that caches each object together with its model instance, and gives users the instance."""
+"""`ModelInformer`: an informer that caches each object together with its model instance, and gives
+users the instance.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,9 @@ class ModelInformer(SharedInformer[Any]):
         return super().add_index(name, _of_instance(values))
 
     async def wait_until(self, key: str, predicate: Callable[[Any], object], *, timeout: float | None = None) -> Any:  # noqa: ASYNC109
-        """Wait until `predicate` is true of a model instance, and return the instance; see `SharedInformer.wait_until`."""
+        """Wait until `predicate` is true of a model instance, and return the instance; see
+        `SharedInformer.wait_until`.
+        """
         return instance_of(await super().wait_until(key, _of_instance(predicate), timeout=timeout))
 
 

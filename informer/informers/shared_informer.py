@@ -59,10 +59,11 @@ class SharedInformer(Generic[T]):
     Run it with `async with informer:`, or call `await informer.start()` and `await informer.stop()` from any tasks.
     An informer can be started only once. `InformerFactory.informer` returns informers that are already running.
 
-    Server errors, network errors and missing RBAC permissions never stop an informer. It retries with exponential
-    backoff and reports them in `health`. Only a programming error stops it. In that case the `async with` block is
-    cancelled and raises the original exception. After `start()`, the exception is passed to `on_failure` and
-    returned by `stopped()` instead.
+    Server errors, network errors, missing RBAC permissions and invalid objects never stop an informer. It retries
+    failed requests with exponential backoff, and reports all of these in `health`.
+
+    Only a programming error stops an informer. In that case the `async with` block is cancelled and raises the original
+    exception. After `start()`, the exception is passed to `on_failure` and returned by `stopped()` instead.
 
     Args:
         source: Any `ListerWatcher`, such as an `ApiListerWatcher` or a `ListWatch`. Wrap it in a

@@ -1,4 +1,7 @@
-"""Waits for scopes to sync, to reach a version, or to see a state of one object. `SharedInformer` has the public API."""
+"""Waits for scopes to sync, to reach a version, or to see a state of one object.
+
+`SharedInformer` has the public API.
+"""
 
 # ruff: noqa: ASYNC109 - a timeout is part of the error's text
 
@@ -96,7 +99,9 @@ async def _cancel(tasks: Sequence[asyncio.Task[None]]) -> None:
 
 
 def _count_refusals(connection: ConnectionStatus, statuses: frozenset[int]) -> Callable[[], bool]:
-    """Return a predicate that becomes true after `_MAX_REFUSALS` further consecutive failures with one of `statuses`."""
+    """Return a predicate that becomes true after `_MAX_REFUSALS` further consecutive failures with
+    one of `statuses`.
+    """
     seen, refusals = connection.failures, 0
 
     def refused() -> bool:

@@ -20,7 +20,9 @@ EMPTY_PAGES = 100
 
 
 async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T]) -> Page[T]:
-    """Fetch one page, pass each item to `on_item` as early as the source allows, and return the page without its items."""
+    """Fetch one page, pass each item to `on_item` as early as the source allows, and return the
+    page without its items.
+    """
     fetch: Callable[..., Awaitable[Page[T]]] = source.list
     # Pass `on_item` only if the method declares that parameter. A wrapper that merely forwards `**kwargs` expects to
     # find the items in the returned page.

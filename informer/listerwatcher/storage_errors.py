@@ -31,7 +31,9 @@ def is_storage_error(error: BaseException) -> bool:
 
 
 def unconverted_version(error: ApiError) -> str:
-    """Return the API version that a conversion webhook failed to convert from, or an empty string for any other error."""
+    """Return the API version that a conversion webhook failed to convert from, or an empty string
+    for any other error.
+    """
     found = _CONVERSION.search(error.message)
     return found[1] if found else ""
 
