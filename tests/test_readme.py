@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import re
 from pathlib import Path
@@ -15,7 +14,6 @@ from informer.testing import FakeApiServer
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text()
-PODS = Resource.parse("pods.v1")
 NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="NodePool")
 
 
@@ -34,40 +32,21 @@ def program(name: str) -> dict[str, Any]:
     return namespace
 
 
-async def test_informer(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When pods run on two nodes, the first program should count them by index and then print what changes."""
-    async with FakeApiServer([PODS]) as server:
+async def test_degraded_mode(
+    caplog: pytest.LogCaptureFixture,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+) -> None:
+    """When a pool's duration has no unit, the first program should quarantine it, and log what the README shows."""
+    async with FakeApiServer([NODEPOOLS]) as server:
         monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
-        for name, node in (("web-1", "node-1"), ("web-2", "node-1"), ("web-3", "node-2")):
-            metadata = {"name": name, "namespace": "shop", "labels": {"app": "web"}}
-            server.create(PODS, {"metadata": metadata, "spec": {"nodeName": node}})
-        server.create(PODS, {"metadata": {"name": "other", "namespace": "shop"}, "spec": {"nodeName": "node-1"}})
-        running = asyncio.create_task(program("main")["main"]())
-        await server.wait_until(lambda: server.open_watches(PODS) == 1)
-        server.delete(PODS, "web-3", namespace="shop")
-        await asyncio.sleep(1)
-        running.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await running
-    first, *changes = capsys.readouterr().out.splitlines()
-    assert first == "3 pods, 2 of them on node-1"
-    assert [line.partition("(")[0] for line in changes] == ["Added"] * 3 + ["Removed"]
-
-
-async def test_degraded_mode(caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]) -> None:
-    """When a pool's duration has no unit, the second program should say so, and the log should say what the README says."""
-    async with FakeApiServer([NODEPOOLS]) as server, server.api_client() as api:
         for name, timeout in (("pool-a", "1"), ("pool-b", "10m")):
             metadata = {"name": name, "namespace": "clusters"}
             server.create(NODEPOOLS, {"metadata": metadata, "spec": {"nodeDrainTimeout": timeout}})
-        print_drain_timeout = program("print_drain_timeout")["print_drain_timeout"]
         with caplog.at_level(logging.ERROR, logger="informer"):
-            for name in ("pool-a", "pool-b"):
-                await print_drain_timeout(api, "clusters", name)
-    bad, command, good = capsys.readouterr().out.splitlines()
-    assert bad.startswith("clusters/pool-a exists but is quarantined: spec.nodeDrainTimeout is ")
-    assert command.startswith("kubectl patch nodepools.")
-    assert good == "10m"
+            await program("main")["main"]()
+    assert capsys.readouterr().out.splitlines() == ["valid: ['pool-b']", "quarantined: ['pool-a']"]
     (line,) = {f"{record.levelname} {record.getMessage()}" for record in caplog.records}
     assert [line] == [text.strip() for text in blocks("text")]
 

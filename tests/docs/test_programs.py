@@ -39,7 +39,7 @@ NODEPOOLS = Resource("hypershift.openshift.io", "v1beta1", "nodepools", kind="No
 # Programs that another module runs. The names are "page: function".
 ELSEWHERE = {
     "README: main": "tests/test_readme.py",
-    "README: print_drain_timeout": "tests/test_readme.py",
+    "README: one_pass": "tests/docs/test_throttle_page.py",
     **dict.fromkeys(RECIPES, "tests/docs/recipes.py"),
     "tutorial: *": "tests/docs/test_tutorial.py",
     "howto/autoscaler: deploy": "tests/real/test_moving_in_real.py",

@@ -1,0 +1,97 @@
+"""The programs of docs/throttle.md, and the README's throttle, do what the text says."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from eviction import EvictionThrottle, Refusal, RefusalKind, Requeue
+from informer.resources import NODES, PODS
+from informer.testing import FakeApiServer
+from informer.testing.eviction import BUDGETS, FakeEvictions, budget
+from tests.docs.pages import README, program
+
+BLOCKED = Refusal(RefusalKind.BUDGET, "no disruption is allowed")
+
+
+def started(seconds_ago):
+    return datetime.now(UTC) - timedelta(seconds=seconds_ago)
+
+
+def test_the_readme():
+    """When one node is blocked, the README's pass should retry only that node later, and return its requeue."""
+    names, attempts, now = program(README, "one_pass"), [], 0.0
+    names["throttle"] = EvictionThrottle(clock=lambda: now)
+
+    def evict(node):
+        attempts.append(node)
+        return BLOCKED if node == "blocked" else None
+
+    assert names["one_pass"](["blocked", "free"], evict).delay == pytest.approx(30, abs=5)
+    now = 20.0
+    assert names["one_pass"](["blocked", "free"], evict).delay == pytest.approx(10, abs=5)
+    assert attempts == ["blocked", "free", "free"]
+    assert names["one_pass"](["free"], evict) == Requeue.DONE
+
+
+def test_a_pass():
+    """When nodes fail, expire or near their deadline, the pass should go on and requeue for the nearest deadline."""
+    attempts = []
+
+    def evict(node):
+        attempts.append(node)
+        if node == "broken":
+            raise ConnectionError
+        return BLOCKED
+
+    drains = {"broken": started(0), "expired": started(601), "hurried": started(590), "blocked": started(0)}
+    results = program("throttle", "one_pass")["one_pass"](drains, evict, EvictionThrottle())
+    assert attempts == ["broken", "hurried", "blocked"]
+    assert (results.source, [*results.errors]) == ("hurried", ["broken"])
+    assert results.requeue.delay <= 10
+
+
+def test_the_unit_test(monkeypatch):
+    """When the page's own test is run against its first program, it should pass."""
+    monkeypatch.setitem(sys.modules, "drains", SimpleNamespace(**program("throttle", "one_pass")))
+    name = "test_a_blocked_node_is_retried_after_30_seconds"
+    program("throttle", name)[name]()
+
+
+@pytest.fixture
+async def server():
+    """A server with one pod on `node-1`, under a PDB that allows no disruption."""
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": True}
+    metadata = {"name": "web-1", "namespace": "shop", "labels": {"app": "web"}, "ownerReferences": [owner]}
+    async with FakeApiServer([NODES, PODS, BUDGETS]) as server:
+        server.create(PODS, {"metadata": metadata, "spec": {"nodeName": "node-1"}})
+        server.create(BUDGETS, budget("web", {"app": "web"}, namespace="shop", allowed=0))
+        yield server
+
+
+async def test_evict_once(server):
+    """When a PDB blocks the pod, the function should requeue after 30 s, and evict the pod once the PDB is gone."""
+    names, evictions = program("throttle", "evict_once"), FakeEvictions(server)
+    names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
+    async with server.api_client() as api:
+        assert (await names["evict_once"](api, "node-1", server.objects(PODS))).delay == 30
+        server.delete(BUDGETS, "web", namespace="shop")
+        await asyncio.sleep(30)
+        assert (await names["evict_once"](api, "node-1", server.objects(PODS))).delay is None
+    assert evictions.evicted == ["shop/web-1"]
+
+
+async def test_prompt_resumption(server):
+    """When the PDB begins to allow a disruption between two attempts, the loop should finish within two seconds."""
+    evictions = FakeEvictions(server)
+    async with server.api_client() as api:
+        evicting = asyncio.create_task(program("throttle", "evict_all")["evict_all"](api, ["node-1"]))
+        await asyncio.sleep(65)
+        assert evictions.evicted == []
+        server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}}, namespace="shop")
+        await asyncio.wait_for(evicting, 2)
+    assert evictions.evicted == ["shop/web-1"]
