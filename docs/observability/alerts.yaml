@@ -1,16 +1,19 @@
-# Prometheus alerting rules for the metrics of kube-informer. Thresholds are a start; the expressions are checked by its tests.
+# Prometheus alerting rules for kube-informer. The thresholds are starting points that you may need to tune.
 #
-# Before you load them:
-# - `runbook` names a page of kube-informer's manual. To make it a link, set DOCS to the address of your copy of docs/ and run:
+# Before you load the rules:
+# - The annotation `runbook` names a page of the manual. To turn it into a link, set DOCS to the URL of your copy of
+#   docs/ and run:
 #     sed -i "s|runbook: docs|runbook_url: $DOCS|" alerts.yaml
-# - The texts name pods by the labels `namespace` and `pod`, which the Prometheus Operator and the usual relabelling of pods add.
-# - A program that ends at its start is not covered: its series live for some seconds in each try. It needs an alert on pods that
-#   crash in a loop, such as KubePodCrashLooping of kube-prometheus, and docs/on-call.md has a row for it.
+# - The descriptions use the labels `namespace` and `pod`, which the Prometheus Operator and the usual pod relabelling
+#   rules add.
+# - These rules do not detect a program that crashes at startup, because its series exist for only a few seconds. Use
+#   an alert on crash-looping pods, such as KubePodCrashLooping from kube-prometheus. docs/on-call.md covers it too.
 groups:
   - name: kube-informer
     rules:
-      # Failed requests per second of each informer in each pod. All outcomes together: a server that answers with 503 now and breaks the
-      # connection then is one trouble. 410 is how a server says that a version is too old, and costs one LIST.
+      # Failed requests per second, for each informer in each pod. All outcomes are summed, because alternating 503s and
+      # connection errors are one incident. 410 Gone is excluded: it only means that a resourceVersion has expired,
+      # which costs one LIST.
       - record: informer:failed_requests:rate15m
         expr: sum without (verb, outcome) (rate(informer_requests_total{outcome!="ok", outcome!="410"}[15m]))
       - alert: InformerObjectsUnreadable
@@ -21,10 +24,11 @@ groups:
         annotations:
           summary: "{{ $value }} objects of {{ $labels.resource }} cannot be read"
           description: >-
-            The informer {{ $labels.informer }} of {{ $labels.resource }} is degraded: these objects are withheld from the program, and
-            their finalizers may wait. The log names each with the field and the kubectl command that helps:
+            The informer for {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }} has quarantined invalid objects.
+            The program does not see them, and their finalizers may be blocked.
+            The log names each object with its invalid field and a kubectl command to fix it:
             kubectl -n {{ or $labels.namespace "NS" }} logs {{ or $labels.pod "POD" }} --since=24h | grep -E '(is|are) withheld'.
-            So does kubectl describe, if the program has a Manager. Once the field is fixed, the object comes in by itself.
+            If the program uses a Manager, kubectl describe shows the same. A fixed object recovers without a restart.
           runbook: docs/on-call.md#from-an-alert
       - alert: InformerNotSynced
         expr: informer_synced == 0
@@ -32,14 +36,16 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The cache of {{ $labels.resource }} has never been filled"
+          summary: "The cache of {{ $labels.resource }} has never synced"
           description: >-
-            Programs that wait for the sync of {{ $labels.resource }} ({{ $labels.informer }}) do nothing yet. /readyz and the log of
-            {{ or $labels.pod "the pod" }} say what the server answers; most often a permission or the resource itself is missing.
+            The informer for {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }} has not completed its first LIST,
+            so the code that waits for it is not running. /readyz and the log of {{ or $labels.pod "the pod" }}
+            show the API server's response. Usually an RBAC permission or the CRD is missing.
           runbook: docs/on-call.md#from-an-alert
-      # One trouble, one alert for each informer and pod: of the three that follow, at most one fires. What was not live for 11 minutes is
-      # InformerFailing; what is silent although no request fails is InformerStale, which begins before those 11 minutes are over; what
-      # fails and works by turns is InformerRequestsRefused.
+      # At most one of the next three alerts fires for an informer in a pod. InformerFailing means that it has not been
+      # live for 11 minutes. InformerStale means that it is silent although no request fails; its condition becomes true
+      # within those 11 minutes, and suppresses InformerFailing. InformerRequestsRefused means that requests fail
+      # intermittently.
       - alert: InformerFailing
         expr: >-
           (max_over_time(informer_live[5m]) == 0 and informer_synced == 1)
@@ -48,10 +54,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The cache of {{ $labels.resource }} no longer follows its server"
+          summary: "The cache of {{ $labels.resource }} is no longer being updated"
           description: >-
-            It goes on serving what it has. Its requests fail, or more objects are bad than the program allows; /readyz and the log of
-            {{ or $labels.pod "the pod" }} say which. Restarting the pod heals no API server.
+            The informer for {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }} keeps serving its cache.
+            Either its requests are failing, or more objects are invalid than the program allows.
+            /readyz and the log of {{ or $labels.pod "the pod" }} show which. Restarting the pod will not help.
           runbook: docs/on-call.md#from-an-alert
       - alert: InformerStale
         expr: (informer_seconds_since_contact > 630 and informer_synced == 1) unless informer:failed_requests:rate15m > 0
@@ -59,26 +66,30 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nothing was heard of {{ $labels.resource }} for {{ $value | humanizeDuration }}, and no request has failed"
+          summary: "The cache of {{ $labels.resource }} has had no contact with the API server for {{ $value | humanizeDuration }}, although no request has failed"
           description: >-
-            Longer than any watch may be silent, so the program does not come to ask: something blocks its event loop. The cache of {{ $labels.resource }} ({{ $labels.informer }}) may be out of date.
+            The informer for {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }} should have renewed its watch by now,
+            so something is probably blocking the program's event loop. The cache may be out of date.
           runbook: docs/on-call.md#from-an-alert
-      # More than 9 failures in 15 minutes. In an outage an informer asks every 30 to 60 s, or as often as a Retry-After says, and a request
-      # that gets no connection takes 10 s: at 71 s for each, these are 12. What only happens now and then is below, such as a load
-      # balancer that cuts every watch after 4 minutes. The early tries of an outage come faster, so it goes on counting for up to
-      # 9 minutes after its end; hence 20 minutes, which no outage of less than 10 reaches, and a longer one is InformerFailing.
-      # Not covered: failures that are more than 100 s apart, such as a Retry-After of 300 s.
+      # The threshold is more than 9 failures in 15 minutes. During an outage, an informer retries every 30 to 60 s or
+      # as Retry-After says, and a connection attempt times out after 10 s. Even at 71 s per attempt, that gives 12
+      # failures. Occasional failures stay below the threshold, such as a load balancer that closes every watch after 4
+      # minutes.
+      # The first retries of an outage are faster, so the rate stays above the threshold for up to 9 minutes after the
+      # outage. With `for: 20m`, an outage of less than 10 minutes never fires this alert, and a longer one fires
+      # InformerFailing.
+      # Failures that are more than 100 s apart, as with a Retry-After of 300 s, are not detected.
       - alert: InformerRequestsRefused
         expr: informer:failed_requests:rate15m > 0.01 unless max_over_time(informer_live[10m]) == 0
         for: 20m
         labels:
           severity: warning
         annotations:
-          summary: "Requests for {{ $labels.resource }} keep failing, though not all of them"
+          summary: "Requests for {{ $labels.resource }} are failing intermittently"
           description: >-
-            More than nine in 15 minutes have failed for 20 minutes, in
+            For 20 minutes, more than nine requests per 15 minutes have failed in
             {{ or $labels.pod "the pod" }}:{{ range printf `sum by (verb, outcome) (rate(informer_requests_total{outcome!="ok", outcome!="410", resource=%q, informer=%q}[15m])) > 0` $labels.resource $labels.informer | query | sortByLabel "outcome" }}
-            {{ .Labels.verb }} {{ .Labels.outcome }};{{ end }} 401, 403 and 404 do not end by waiting.
+            {{ .Labels.verb }} {{ .Labels.outcome }};{{ end }} 401, 403 and 404 errors will not resolve on their own.
           runbook: docs/on-call.md#from-an-alert
       - alert: InformerHandlerBacklog
         expr: informer_handler_backlog > 1000 or rate(informer_merged_changes_total[10m]) > 0
@@ -86,13 +97,15 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A handler of {{ $labels.resource }} does not keep up"
+          summary: "An event handler for {{ $labels.resource }} is falling behind"
           description: >-
-            Changes of {{ $labels.resource }} ({{ $labels.informer }}) wait for a handler that is slow or hangs. Past max_backlog
-            they are merged by key, so the newest state of every object still arrives, late.
+            Changes of {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }} are queued for a slow or stuck handler.
+            Beyond max_backlog, changes of the same object are merged,
+            so the handler still receives the latest state of every object, but late.
           runbook: docs/on-call.md#from-an-alert
-      # A handler that never returns from one call, on a resource too small for a large backlog. Every scrape counts, and one that failed
-      # in between does not start the time anew. A handler that is busy at each scrape for so long is worth a look, too.
+      # Detects a handler that never returns, on a resource with too few changes to build a large backlog. min_over_time
+      # keeps a failed scrape from resetting the timer. The alert also fires for a handler that is busy at every scrape,
+      # which is worth investigating too.
       - alert: InformerHandlerStuck
         expr: >-
           min_over_time(informer_handler_backlog[5m]) > 0
@@ -101,26 +114,29 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A handler of {{ $labels.resource }} has not been idle for 20 minutes; {{ $value }} changes or more wait"
+          summary: "An event handler for {{ $labels.resource }} has not been idle for 20 minutes; at least {{ $value }} changes are pending"
           description: >-
-            A handler of the informer {{ $labels.resource }} ({{ $labels.informer }}) in {{ or $labels.pod "the pod" }} hangs in one call,
-            or never catches up. The log names one that hangs, with the object: "has been busy with one call". Restart the pod,
-            after a look at what it waits for.
+            A handler for {{ $labels.resource }}{{ with $labels.informer }} ({{ . }}){{ end }}
+            in {{ or $labels.pod "the pod" }} is stuck in one call or cannot keep up.
+            If it is stuck, the log names the handler and the object in a line with "has been busy with one call".
+            Find out what the handler is waiting for, then restart the pod.
           runbook: docs/on-call.md#from-an-alert
-      # The gauge knows only nodes that the program still asks about: a drain that its deadline ends takes the node out of it, cured or not.
-      # 3600 must be well below the shortest deadline of your drains; see "Deadlines and alerts" in docs/eviction.md for the others.
-      # The highest of 5 minutes, since a node is out of the gauge from the end of its interval to the next attempt.
+      # The gauge only covers evictions that are still being retried. A drain that reaches its deadline drops out of it,
+      # even if the node is still blocked. The threshold of 3600 s must therefore be well below the shortest deadline of
+      # your drains. For shorter deadlines, see "Deadlines and alerts" in docs/eviction.md.
+      # max_over_time bridges the gap in the gauge between the end of a retry interval and the next attempt.
       - alert: EvictionBlockedTooLong
         expr: max_over_time(eviction_oldest_block_seconds[5m]) > 3600
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "A node has been waiting for an eviction for {{ $value | humanizeDuration }}"
+          summary: "An eviction has been blocked for {{ $value | humanizeDuration }}"
           description: >-
-            A PodDisruptionBudget or a webhook keeps refusing. The drain's condition and NodeResult.message name the pods and
-            the budgets: kubectl -n {{ or $labels.namespace "NS" }} logs {{ or $labels.pod "POD" }} --since=6h | grep 'not evicted'.
-            A budget that can never be met needs its owner.
+            A PodDisruptionBudget or an admission webhook keeps rejecting the eviction.
+            The drain's condition, NodeResult.message and the log name the pods and their budgets:
+            kubectl -n {{ or $labels.namespace "NS" }} logs {{ or $labels.pod "POD" }} --since=6h | grep 'not evicted'.
+            If a budget can never allow a disruption, its owner has to change it.
           runbook: docs/on-call.md#from-an-alert
       - alert: EvictionServerOverloaded
         expr: rate(eviction_attempts_total{result=~"overloaded|transient"}[10m]) > 0.05
@@ -128,6 +144,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Evictions get no answer from the API server"
-          description: The server is overloaded or cannot be reached ({{ $labels.result }}); all evictions are slowed down meanwhile.
+          summary: "Eviction requests are failing because of the API server"
+          description: >-
+            The API server is overloaded or unreachable ({{ $labels.result }}).
+            All evictions are slowed down until it recovers.
           runbook: docs/on-call.md#from-an-alert

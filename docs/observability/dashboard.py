@@ -1,4 +1,4 @@
-"""Writes dashboard.json, the Grafana dashboard of kube-informer: `python docs/observability/dashboard.py`."""
+"""Generates dashboard.json, the Grafana dashboard. Run it as `python docs/observability/dashboard.py`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ WIDTH, HEIGHT, COLUMNS = 8, 8, 24
 
 @frozen
 class Panel:
-    """One panel: pairs of expression and legend."""
+    """A dashboard panel. Each of its queries is a pair of a PromQL expression and a legend."""
 
     title: str
     queries: tuple[tuple[str, str], ...]
@@ -37,20 +37,20 @@ ROWS = (
         "Informers",
         (
             Panel(
-                "Unreadable objects",
+                "Quarantined objects",
                 ((f"sum(informer_quarantined_objects{SELECTED})", ""),),
-                "Withheld until they are fixed; the log has the commands.",
+                "Invalid objects that are kept out of the cache. The log has a fix command for each.",
                 kind="stat",
             ),
             Panel("Not synced", ((f"count(informer_synced{SELECTED} == 0) or vector(0)", ""),), kind="stat"),
             Panel("Not live", ((f"count(informer_live{SELECTED} == 0) or vector(0)", ""),), kind="stat"),
-            Panel("Unreadable objects by resource", ((f"informer_quarantined_objects{SELECTED}", WHO),)),
-            Panel("Objects", ((f"informer_objects{SELECTED}", WHO),)),
-            Panel("Optional kinds that are not installed", ((f"1 - (informer_installed{SELECTED} == 0)", WHO),)),
+            Panel("Quarantined objects by resource", ((f"informer_quarantined_objects{SELECTED}", WHO),)),
+            Panel("Cached objects", ((f"informer_objects{SELECTED}", WHO),)),
+            Panel("Optional CRDs that are not installed", ((f"1 - (informer_installed{SELECTED} == 0)", WHO),)),
             Panel(
-                "Since contact",
+                "Time since contact with the API server",
                 ((f"informer_seconds_since_contact{SELECTED}", WHO),),
-                "Beyond 630 s an informer is stale.",
+                "Beyond 630 s, an informer is stale.",
                 "s",
             ),
             Panel(
@@ -64,20 +64,20 @@ ROWS = (
                 unit="ops",
             ),
             Panel(
-                "Unreadable objects received",
+                "Invalid objects received",
                 ((f"rate(informer_decode_failures_total{SELECTED}[5m])", WHO),),
-                "Each time one is received, also unchanged ones.",
+                "Counts every time an invalid object is received, even if it has not changed.",
                 "ops",
             ),
             Panel(
                 "Handler backlog",
                 ((f"informer_handler_backlog{SELECTED}", WHO),),
-                "Never back at 0: a handler hangs, or never catches up.",
+                "If this never returns to 0, a handler is stuck or cannot keep up.",
             ),
             Panel(
                 "Merged changes",
                 ((f"rate(informer_merged_changes_total{SELECTED}[5m])", WHO),),
-                "Spared to a handler that is more than max_backlog behind.",
+                "Changes that were merged because a handler was more than max_backlog changes behind.",
                 "ops",
             ),
         ),
@@ -85,14 +85,14 @@ ROWS = (
     Row(
         "Controllers",
         (
-            Panel("Leaders", (("sum by (manager) (informer_leader)", "{{manager}}"),), "One of each.", kind="stat"),
+            Panel("Leaders", (("sum by (manager) (informer_leader)", "{{manager}}"),), "Each manager should have exactly one leader.", kind="stat"),
             Panel(
-                "Runs",
+                "Reconciles",
                 (("sum by (controller, result) (rate(informer_reconcile_total[5m]))", "{{controller}} {{result}}"),),
                 unit="ops",
             ),
             Panel(
-                "Duration of a run",
+                "Reconcile duration",
                 (
                     (
                         "histogram_quantile(0.99, sum by (le, controller) (rate(informer_reconcile_seconds_bucket[5m])))",
@@ -102,36 +102,36 @@ ROWS = (
                 unit="s",
             ),
             Panel(
-                "Waiting for a worker",
+                "Time in the work queue",
                 (
                     (
                         "histogram_quantile(0.99, sum by (le, controller) (rate(informer_queue_seconds_bucket[5m])))",
                         "p99 {{controller}}",
                     ),
                 ),
-                "More workers help, unless the runs wait for each other.",
+                "More workers reduce this, unless the reconciles block each other.",
                 "s",
             ),
-            Panel("Keys that wait", (("informer_queue_depth", "{{controller}}"),)),
+            Panel("Work queue depth", (("informer_queue_depth", "{{controller}}"),)),
             Panel(
                 "Workers",
                 (("informer_workers", "{{controller}} all"), ("informer_workers_active", "{{controller}} busy")),
             ),
             Panel(
-                "Longest run",
+                "Longest running reconcile",
                 (("informer_longest_run_seconds", "{{controller}}"),),
-                "Beyond the timeout: a run that does not end although it was cancelled.",
+                "A value above the reconcile timeout means that a reconcile is ignoring its cancellation.",
                 "s",
             ),
             Panel(
-                "Until caches see a write",
+                "Time until a write appears in the cache",
                 (
                     (
                         f"histogram_quantile(0.99, sum by (le, controller) (rate({_UNSEEN}[5m])))",
                         "p99 {{controller}}",
                     ),
                 ),
-                "At 10 s it is given up: a watch is behind.",
+                "The controller stops waiting after 10 s. Reaching that limit means that a watch is lagging.",
                 "s",
             ),
             Panel(
@@ -142,7 +142,8 @@ ROWS = (
                         "{{resource}} {{verb}} {{outcome}}",
                     ),
                 ),
-                "In a cluster at rest, all are skipped. Steady writes mean a loop, or two programs that disagree.",
+                "When nothing changes, all writes should be skipped as no-ops. Constant writes indicate a "
+"reconcile loop, or two controllers fighting over a field.",
                 "ops",
             ),
         ),
@@ -151,23 +152,23 @@ ROWS = (
         "Evictions",
         (
             Panel(
-                "Blocked nodes",
+                "Blocked evictions",
                 (("sum(max_over_time(eviction_blocked_keys[5m]))", ""),),
-                "Nodes that are asked about; the deadline of a drain takes them out, too.",
+                "Nodes, or in a drain budgets and pods, whose eviction is blocked and still being retried.",
                 kind="stat",
             ),
             Panel(
-                "Oldest block", (("max(max_over_time(eviction_oldest_block_seconds[5m]))", ""),), unit="s", kind="stat"
+                "Longest blocked eviction", (("max(max_over_time(eviction_oldest_block_seconds[5m]))", ""),), unit="s", kind="stat"
             ),
-            Panel("Attempts", (("sum by (result) (rate(eviction_attempts_total[5m]))", "{{result}}"),), unit="ops"),
+            Panel("Eviction requests", (("sum by (result) (rate(eviction_attempts_total[5m]))", "{{result}}"),), unit="ops"),
             Panel(
-                "Gated passes",
+                "Throttled attempts",
                 (("sum by (reason) (rate(eviction_throttled_total[5m]))", "{{reason}}"),),
-                "Passes over a node that asked the server nothing.",
+                "Attempts that the throttle skipped without sending a request.",
                 "ops",
             ),
             Panel(
-                "Duration of a request",
+                "Eviction request duration",
                 tuple(
                     (
                         f"histogram_quantile({q}, sum by (le) (rate(eviction_request_seconds_bucket[5m])))",
@@ -178,7 +179,7 @@ ROWS = (
                 unit="s",
             ),
             Panel(
-                "From headroom to done",
+                "Time to resume after a PDB allows a disruption",
                 (
                     (
                         "histogram_quantile(0.9, sum by (le) (rate(eviction_resume_latency_seconds_bucket[1h])))",
@@ -193,7 +194,7 @@ ROWS = (
 
 
 def dashboard() -> dict[str, Any]:
-    """The whole dashboard, as Grafana imports it."""
+    """Return the dashboard in Grafana's import format."""
     panels: list[dict[str, Any]] = []
     y = 0
     for row in ROWS:

@@ -21,10 +21,11 @@ tests:
             exp_annotations:
               summary: 1 objects of w cannot be read
               description: >-
-                The informer all of w is degraded: these objects are withheld from the program, and
-                their finalizers may wait. The log names each with the field and the kubectl command that helps:
+                The informer for w (all) has quarantined invalid objects.
+                The program does not see them, and their finalizers may be blocked.
+                The log names each object with its invalid field and a kubectl command to fix it:
                 kubectl -n ops logs op-1 --since=24h | grep -E '(is|are) withheld'.
-                So does kubectl describe, if the program has a Manager. Once the field is fixed, the object comes in by itself.
+                If the program uses a Manager, kubectl describe shows the same. A fixed object recovers without a restart.
               runbook: docs/on-call.md#from-an-alert
     promql_expr_test:
       - expr: count(ALERTS{alertstate="firing"}) by (alertname)
@@ -110,8 +111,8 @@ tests:
         exp_alerts:
           - exp_labels: {resource: w, informer: 'ns=a labels=x="y"', pod: op-2, severity: warning}
             exp_annotations:
-              summary: Requests for w keep failing, though not all of them
-              description: "More than nine in 15 minutes have failed for 20 minutes, in op-2: list 503; watch ConnectionError; 401, 403 and 404 do not end by waiting."
+              summary: Requests for w are failing intermittently
+              description: "For 20 minutes, more than nine requests per 15 minutes have failed in op-2: list 503; watch ConnectionError; 401, 403 and 404 errors will not resolve on their own."
               runbook: docs/on-call.md#from-an-alert
   - name: handlers that hang, are busy, are idle now and then, and are far behind
     interval: 30s
@@ -159,3 +160,21 @@ tests:
       - expr: count(ALERTS{alertname="EvictionBlockedTooLong"})
         eval_time: 98m
         exp_samples: []
+  - name: an informer without a name, namespace or selector has no `informer` label
+    interval: 1m
+    input_series:
+      - {series: 'informer_quarantined_objects{resource="w"}', values: "2x20"}
+    alert_rule_test:
+      - alertname: InformerObjectsUnreadable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {resource: w, severity: warning}
+            exp_annotations:
+              summary: 2 objects of w cannot be read
+              description: >-
+                The informer for w has quarantined invalid objects.
+                The program does not see them, and their finalizers may be blocked.
+                The log names each object with its invalid field and a kubectl command to fix it:
+                kubectl -n NS logs POD --since=24h | grep -E '(is|are) withheld'.
+                If the program uses a Manager, kubectl describe shows the same. A fixed object recovers without a restart.
+              runbook: docs/on-call.md#from-an-alert
