@@ -45,7 +45,7 @@ class Shell:
 
     async def command(self, line: str) -> tuple[int, str]:
         """One simple command; its exit code and output."""
-        python, m, module, *arguments = shlex.split(line)
+        python, m, module, *arguments = shlex.split(line.replace("\\\n", ""))
         assert (python, m, module) == ("python", "-m", "informer")
         self.output.readouterr()
         code = await execute(parse(arguments))
@@ -93,12 +93,12 @@ async def test_exit_codes(shell: Shell) -> None:
     """When it is clean, bad or impossible, the codes should be those of the page's table."""
     codes = {row[0]: row[1] for row in tables(page("cli"))["Scan"]}
     assert (await shell.command(SCAN))[0] == 1
-    assert codes["1"].startswith("bad objects were found")
+    assert codes["1"].startswith("Invalid objects were found")
     assert (await shell.command(f"{SCAN.strip()} --context nowhere"))[0] == 2
-    assert codes["2"].startswith("it could not look")
+    assert codes["2"].startswith("The scan could not run")
     shell.server.patch(NODEPOOLS, "pool-a", {"spec": {"nodeDrainTimeout": "1h"}}, namespace="clusters")
     assert (await shell.command(SCAN))[0] == 0
-    assert codes["0"].startswith("clean")
+    assert codes["0"].startswith("No invalid object")
 
 
 @pytest.mark.long

@@ -7,7 +7,11 @@ import re
 import pytest
 import yaml
 
-from tests.docs.pages import DOCS, ROOT, page, tables
+from tests.cli.conftest import NODEPOOLS
+from tests.docs.pages import DOCS, ROOT, blocks, page, tables
+from tests.docs.test_cli_page import Shell, shell
+
+__all__ = ["shell"]
 
 SOURCE = "\n".join(
     file.read_text() for package in ("informer", "eviction") for file in sorted((ROOT / package).rglob("*.py"))
@@ -60,4 +64,17 @@ def test_lines_per_interval() -> None:
     """When the page says how many objects are named, it should be the code's number."""
     from informer.degraded.quarantine_log import LINES
 
-    assert f"more than {LINES} are bad" in page("on-call")
+    assert f"More than {LINES} objects are invalid" in page("on-call")
+
+
+@pytest.mark.real_time
+async def test_confirming_the_fix(shell: Shell) -> None:
+    """When the new value is still invalid, the page's command should say so at once, and succeed after a real fix."""
+    (command,) = [block for block in blocks("on-call", "sh") if "--field-selector" in block]
+    names = {"RESOURCE": "nodepools", "NS": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}
+    names["kube-informer"] = "python -m informer"
+    command = re.sub("|".join(names), lambda name: names[name[0]], command)
+    for value, code, says in (("1d", 1, "unknown unit 'd'"), ("24h", 0, "1 object of")):
+        shell.server.patch(NODEPOOLS, "pool-a", {"spec": {"nodeDrainTimeout": value}}, namespace="clusters")
+        found, output = await shell.command(command)
+        assert (found, says in output) == (code, True)

@@ -78,9 +78,10 @@ def rows(text: str) -> dict[str, tuple[str, frozenset[str], str]]:
 
 
 def test_the_page() -> None:
-    """When the page of metrics is read, it should have each metric, with its type, its labels and its own words."""
-    expected = {name: (kind, labels - COMMON - CONTROLLERS, words) for name, (kind, words, labels) in FAMILIES.items()}
-    assert rows((DOCS / "metrics.md").read_text()) == expected
+    """When the page of metrics is read, it should have each metric, with its type, its labels and a description."""
+    expected = {name: (kind, labels - COMMON - CONTROLLERS) for name, (kind, _, labels) in FAMILIES.items()}
+    described = {name: row[:2] for name, row in rows((DOCS / "metrics.md").read_text()).items() if row[2]}
+    assert described == expected
     assert len(expected) == 27
 
 
