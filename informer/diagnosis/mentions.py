@@ -21,17 +21,17 @@ _CANDIDATE = re.compile(
     r"\b[A-Z]\w{0,62}List\b"
     # A resource with its group: `httproutes.gateway.networking.k8s.io`. Before a slash, it is the prefix of a label.
     r"|(?<![\w.-])[a-z][a-z0-9-]{0,62}+(?:\.[a-z][a-z0-9-]{0,62}+){1,10}+(?![\w/])"
-    # A bare plural, if it is a label or a value: `pods:`, `resource=pods`, `"name":"pods"`. In a sentence such as
-    # "Error reading events stream", it is an ordinary word.
-    r"|(?<![^\s:])[a-z][a-z0-9]{0,61}s(?=:(?:\s|\w{1,63}\{))"
-    r'|(?:(?<==)|(?<==")|(?<=":")|(?<=": "))[a-z][a-z0-9]{0,61}s(?![\w./-])(?! [a-z]{1,63} )'
+    # A bare plural, but only as the name of a tracing span (`INFO pods:`) or as `resource=pods`. Anywhere else it may be
+    # an ordinary word ("Error reading events stream") or the name of a namespace or an object ("namespace=clusters").
+    r"|(?<![^\s:])(?<![a-z] )[a-z][a-z0-9]{0,61}s(?=:(?:\s|\w{1,63}\{))"
+    r'|(?:\bresource"?[=:] ?"?|"spans?":\[?\{"name":")(?P<value>[a-z][a-z0-9]{0,61}s)(?![\w./-])'
 )
 
 
 def candidates(text: str, clues: Clues) -> frozenset[str]:
     """Return the words of a record that may name a resource, except for the error's own value, fields and types."""
     own = {clues.value, clues.wanted.rpartition(".")[2], clues.struct, *clues.trail}
-    words = (match[0] for match in _CANDIDATE.finditer(text))
+    words = (match["value"] or match[0] for match in _CANDIDATE.finditer(text))
     return frozenset(islice((word for word in words if word not in own), _MAX_CANDIDATES))
 
 
