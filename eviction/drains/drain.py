@@ -29,7 +29,7 @@ from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
 from eviction.metrics import EvictionMetrics
 from eviction.send.evict import CallsApi
 from informer.client.http.api_client import find_api_client
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 from informer.core.functions import is_asynchronous
 from informer.core.timers import EARLY
 from informer.informers.factory import InformerFactory
@@ -266,7 +266,7 @@ class _Run:
             # An outage is waited for until the deadline, if there is one.
             outage = self.deadline.remaining() is not None and not await self._server_answers()
             give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
-            missing = requests.is_missing(name, error)
+            missing = is_gone(error, name)
             failed = missing or failures.needs_human or clock() >= give_up_at
             progress = NodeProgress(name, failed=failed, problem=NO_SUCH_NODE if missing else f"not cordoned: {error}")
             await self._report(progress)

@@ -20,7 +20,7 @@ from eviction.drains.objects import BUDGETS
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.send import requests
 from eviction.drains.send.requests import Client, run_all
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 
 KUBECTL_RETRY_SECONDS: Final = 5.0
 
@@ -70,7 +70,7 @@ class DryRun:
             progress,
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
-            problem="" if error is None else NO_SUCH_NODE if requests.is_missing(name, error) else str(error),
+            problem="" if error is None else NO_SUCH_NODE if is_gone(error, name) else str(error),
             blocked={key: why for key, why in reasons.items() if key not in allowed},
             evicted=tuple(sorted(allowed)),
             dry_run=True,

@@ -21,13 +21,13 @@ from eviction.drains.decide.rules import node_names
 from eviction.drains.drain import drain
 from eviction.drains.objects import NODES, Node
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, NodeProgress, timed_out
-from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, is_missing, list_objects, read_node, run_all
+from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, list_objects, read_node, run_all
 from informer.cli.drain_display import Lines, LiveLines, total, with_flags
 from informer.cli.errors import CommandError, explain, one_line
 from informer.cli.render import count
 from informer.cli.target import cluster_name
 from informer.client.connection import connect
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 
 _TERMINATED: Final = 128 + signal.SIGTERM
 _LAST_LOOK_SECONDS: Final = 3.0
@@ -135,7 +135,7 @@ async def _read_nodes(client: Client, names: Sequence[str], found: dict[str, Nod
             async with slots:
                 found[name], _ = await read_node(client, name)
         except ApiError as error:
-            if is_missing(name, error):
+            if is_gone(error, name):
                 found[name] = None
 
     await run_all(map(look, names))

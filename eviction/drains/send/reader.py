@@ -16,7 +16,7 @@ from eviction.drains.objects import Node
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.send import requests
 from eviction.drains.send.volumes import NodeVolumes
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 
 _log = logging.getLogger("eviction.drain")
 
@@ -82,7 +82,7 @@ class NodeReader:
         try:
             return await self._read(may_cordon=may_cordon)
         except ApiError as error:
-            if requests.is_missing(self.state.name, error) and not self.existed:
+            if is_gone(error, self.state.name) and not self.existed:
                 return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
             self.stale |= was_stale
@@ -121,7 +121,7 @@ class NodeReader:
         try:
             found = await requests.read_node(self._client, self.state.name)
         except ApiError as error:
-            if not (self.existed and requests.is_missing(self.state.name, error)):
+            if not (self.existed and is_gone(error, self.state.name)):
                 raise
             self.volumes, self.attached, self.volume_problem = None, (), ""  # they went with the machine
             return Node.deleted(self.state.name), -math.inf  # without the server's time, grace periods count from now

@@ -90,7 +90,7 @@ async def _request(
     with errors_as_api_error(what, limit):
         reply = await exchange(client.api, method, path, timeout=limit, on_unauthorized=client.on_unauthorized, **more)
     try:
-        found = msgspec.json.decode(reply.checked(what), type=kind)
+        found = msgspec.json.decode(reply.checked(what, path=path), type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise ApiError(f"{what}: unreadable answer: {error}", reason="UnreadableAnswer") from None
     try:
@@ -168,11 +168,6 @@ async def remove_pod(
 async def read_object(client: Client, resource: Resource, namespace: str | None, name: str) -> dict[str, Any]:
     """Return one object."""
     return (await _request(client, "GET", resource, namespace, name, dict[str, Any]))[0]
-
-
-def is_missing(node: str, error: ApiError) -> bool:
-    """Return whether the API server says that there is no such node. A proxy that has lost its route answers 404 too."""
-    return error.status == 404 and f'"{node}" not found' in str(error)
 
 
 @define

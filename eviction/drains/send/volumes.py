@@ -17,7 +17,7 @@ from attrs import define, field, frozen
 from eviction.decide.pods import read
 from eviction.drains.objects import Node
 from eviction.drains.send.requests import Client, list_objects, read_object
-from informer.core.errors import ApiError
+from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource
 
 _log = logging.getLogger("eviction.drain")
@@ -138,7 +138,7 @@ class NodeVolumes:
             try:
                 stays = await self._names_of(claim, node.metadata.name)
             except ApiError as error:
-                if _lasting(error).status != 404:
+                if not is_gone(_lasting(error)):
                     unknown, refusal = unknown + 1, error
                 continue
             found = {name: volume for name, volume in found.items() if stays.isdisjoint((name, volume))}
