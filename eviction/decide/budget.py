@@ -14,7 +14,7 @@ MIN_GAP: Final = 1.0
 
 Verdict: TypeAlias = Literal["allowed", "blocked", "unknown"]
 
-Place: TypeAlias = tuple[str, str]
+BudgetKey: TypeAlias = tuple[str, str]
 """The namespace and name of a PDB. An empty name stands for a PDB in that namespace that has not been identified."""
 
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
-from eviction.decide.budget import MIN_GAP, V1, Budget, Matches, Place, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
+from eviction.decide.budget import MIN_GAP, V1, Budget, BudgetKey, Matches, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.decide.seconds import at_least
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from eviction.metrics import EvictionMetrics
 
 __all__ = ["BudgetIndex"]
+
+Place = BudgetKey  # the name in earlier releases
 
 # A tolerance in seconds for timers that fire slightly early. Without it, a pass that was scheduled for the moment when
 # a cached status expires could find that status still valid, and skip its probe.
@@ -118,8 +120,8 @@ class BudgetIndex:
         self._lock = threading.Lock()
         self._budgets: dict[str, dict[str, _Budget]] = {}
         self._quarantined: dict[str, set[str]] = {}
-        self._waiters: dict[Place, dict[Hashable, _Waiter]] = {}
-        self._places: dict[Hashable, dict[Place, None]] = {}
+        self._waiters: dict[BudgetKey, dict[Hashable, _Waiter]] = {}
+        self._budget_keys: dict[Hashable, dict[BudgetKey, None]] = {}
         self._refused_at: dict[str, float] = {}  # The time of each pod's last rejection, by uid, oldest first.
         self._order = 0
 
@@ -185,7 +187,7 @@ class BudgetIndex:
 
         This method can be used as an informer's `on_delete(last)` handler.
         """
-        namespace, name = _place(budget)
+        namespace, name = _budget_key(budget)
         with self._lock:
             self._budgets.get(namespace, {}).pop(name, None)
             self._quarantined.get(namespace, set()).discard(name)
@@ -208,7 +210,7 @@ class BudgetIndex:
 
         This method can be used as an informer's `on_quarantined(old, entry)` handler.
         """
-        namespace, name = _place(entry)
+        namespace, name = _budget_key(entry)
         with self._lock:
             self._budgets.get(namespace, {}).pop(name, None)
             self._quarantined.setdefault(namespace, set()).add(name)
@@ -260,12 +262,12 @@ class BudgetIndex:
         with self._lock:
             selecting = self._selecting(ref)
             armed = self._throttle.peek(key) is not None
-            for place in [(ref.namespace, budget.name) for budget in selecting] or [(ref.namespace, "")]:
-                self._drop_stale(place)
+            for budget_key in [(ref.namespace, budget.name) for budget in selecting] or [(ref.namespace, "")]:
+                self._drop_stale(budget_key)
                 self._order += 1
-                waiters = self._waiters.setdefault(place, {})
+                waiters = self._waiters.setdefault(budget_key, {})
                 waiters.setdefault(key, _Waiter(self._order, armed)).pods[ref] = None
-                self._places.setdefault(key, {})[place] = None
+                self._budget_keys.setdefault(key, {})[budget_key] = None
             changed = since is not None and any(self._freed_since(budget, ref, since) for budget in selecting)
             if changed:
                 self._forget(key)
@@ -290,7 +292,7 @@ class BudgetIndex:
                 is `probe_every` seconds ago.
         """
         known: dict[PodRef, Refusal] = {}
-        groups: dict[Place, tuple[_Budget, list[PodRef]]] = {}
+        groups: dict[BudgetKey, tuple[_Budget, list[PodRef]]] = {}
         with self._lock:
             if since is None:
                 since = self._throttle.now() - self._probe_every + _EARLY
@@ -313,7 +315,9 @@ class BudgetIndex:
         if not (finished := [pod for pod in pods if pod.phase in FINISHED]):
             return
         with self._lock:
-            waited_for = {pod for place in self._places.get(key, ()) for pod in self._waiters[place][key].pods}
+            waited_for = {
+                pod for budget_key in self._budget_keys.get(key, ()) for pod in self._waiters[budget_key][key].pods
+            }
             freed = [pod for pod in finished if self._refused_at.pop(pod.uid, None) is not None or pod in waited_for]
         if freed:
             self._throttle.release(key, min_gap=MIN_GAP)
@@ -433,19 +437,19 @@ class BudgetIndex:
     def _freed_since(self, budget: _Budget, pod: PodRef, since: int) -> bool:
         return budget.mark > since and self._frees(budget, pod, registered=True)
 
-    def _drop_stale(self, place: Place) -> None:
+    def _drop_stale(self, budget_key: BudgetKey) -> None:
         # Check the oldest waiter each time a new one is registered. Otherwise the keys of deleted nodes would
         # accumulate under a PDB that never changes.
-        waiters = self._waiters.get(place, {})
+        waiters = self._waiters.get(budget_key, {})
         oldest = next(iter(waiters.items()), None)
         if oldest is not None and oldest[1].armed and self._throttle.peek(oldest[0]) is None:
             self._forget(oldest[0])
 
     def _forget(self, key: Hashable) -> None:
-        for place in self._places.pop(key, ()):
-            del self._waiters[place][key]
-            if not self._waiters[place]:
-                del self._waiters[place]
+        for budget_key in self._budget_keys.pop(key, ()):
+            del self._waiters[budget_key][key]
+            if not self._waiters[budget_key]:
+                del self._waiters[budget_key]
 
     # ------------------------------------------------------------------ called without the lock
 
@@ -457,7 +461,7 @@ class BudgetIndex:
             self._wake(key)
 
 
-def _place(budget: Any) -> Place:
+def _budget_key(budget: Any) -> BudgetKey:
     namespace, name, _ = identity(budget)
     if not name:  # A quarantine entry may have only a `namespace/name` key.
         key = read(budget, "key")

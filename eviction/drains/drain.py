@@ -1,63 +1,56 @@
-"""`drain`, `cordon` and `uncordon`: kubectl's commands of those names, for scripts."""
+"""`drain`, `cordon` and `uncordon`: the kubectl commands of those names, as functions for scripts."""
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import itertools
-import logging
-import math
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from datetime import timedelta
-from functools import partial
-from typing import Any, Final
-
-from attrs import define, evolve, field
+from typing import Any
 
 from eviction.decide.deadline import Deadline
-from eviction.decide.requeue import Requeue
 from eviction.decide.throttle import EvictionThrottle
-from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.rules import Rules, limit_seconds, node_names, require_flags
-from eviction.drains.drainer import BYPASSED, Drainer
-from eviction.drains.dry_run import KUBECTL_RETRY_SECONDS, DryRun
-from eviction.drains.progress import NO_SUCH_NODE, DrainError, DrainResult, NodeProgress, timed_out
-from eviction.drains.send import requests
-from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
+from eviction.drains.decide.options import DrainOptions, limit_seconds, node_names, require_flags
+from eviction.drains.drainer import Drainer  # noqa: F401 - the package `eviction` loads it lazily from this module
+from eviction.drains.dry_run import KUBECTL_RETRY_SECONDS
+from eviction.drains.progress import DrainError, DrainResult, NodeProgress
+from eviction.drains.run import DrainRun
+from eviction.drains.send.requests import Client, set_cordoned
 from eviction.metrics import EvictionMetrics
 from eviction.send.evict import CallsApi
 from informer.client.http.api_client import find_api_client
-from informer.core.errors import ApiError, is_gone
 from informer.core.functions import is_asynchronous
-from informer.core.timers import EARLY
-from informer.informers.factory import InformerFactory
-
-_log = logging.getLogger("eviction.drain")
-
-_REMIND_SECONDS: Final = 60.0
-_LAST_LOOKS: Final = 3
-_CORDON_SECONDS: Final = 15.0
-"""How long all nodes wait for one whose cordon fails although the server answers."""
 
 
 async def cordon(api_client: CallsApi, node: str, /) -> None:
-    """Keep new pods off a node. Safe to repeat.
+    """Mark a node as unschedulable, like `kubectl cordon`. The call is idempotent, and evicts no pod.
+
+    Args:
+        api_client: An `ApiClient`, such as the one that `informer.connect()` yields. It needs permission to `patch`
+            nodes.
+        node: The name of the node.
 
     Raises:
-        ApiError: The server refused or did not answer; 404 if there is no such node.
+        ApiError: The request failed, or an admission webhook undid the change. The status is 404 if the node does not
+            exist.
+        ValueError: `node` is not a valid node name.
     """
-    await requests.set_cordoned(Client(find_api_client(api_client)), node, cordoned=True)
+    await set_cordoned(Client(find_api_client(api_client)), node, cordoned=True)
 
 
 async def uncordon(api_client: CallsApi, node: str, /) -> None:
-    """Let new pods onto a node again. Safe to repeat.
+    """Mark a node as schedulable again, like `kubectl uncordon`. The call is idempotent, and lifts anyone's cordon.
+
+    Args:
+        api_client: An `ApiClient`, such as the one that `informer.connect()` yields. It needs permission to `patch`
+            nodes.
+        node: The name of the node.
 
     Raises:
-        ApiError: As `cordon`.
+        ApiError: The request failed, or an admission webhook undid the change. The status is 404 if the node does not
+            exist.
+        ValueError: `node` is not a valid node name.
     """
-    await requests.set_cordoned(Client(find_api_client(api_client)), node, cordoned=False)
+    await set_cordoned(Client(find_api_client(api_client)), node, cordoned=False)
 
 
 async def drain(
@@ -88,46 +81,88 @@ async def drain(
     throttle: EvictionThrottle | None = None,
     metrics: EvictionMetrics | None = None,
 ) -> DrainResult:
-    """Cordon nodes, evict their pods, and wait until those are gone and their volumes detached.
+    """Cordon nodes, evict their pods, and wait until the pods are gone and their volumes are detached.
 
-    Pods of DaemonSets and static pods stay. What else a drained node may still have is in its report; `strict` forbids it.
+    This is the equivalent of `kubectl drain --ignore-daemonsets`. All nodes are cordoned first, and then drained
+    concurrently, as fast as their PodDisruptionBudgets (PDBs) allow. DaemonSet pods and static pods stay. The nodes
+    remain cordoned afterwards, even if the drain fails or is cancelled. To resume a drain, call this function again.
+
+    A drained node can still have an attached volume, or a pod that further waiting would not remove. Its `NodeProgress`
+    and a logged warning then name them. Pass `strict=True` to treat that as a failure.
 
     Args:
-        api_client: An ApiClient, such as that of `informer.connect()`.
-        nodes: One name or several. All are cordoned first, then drained side by side. At a budget they take turns in this order.
-        timeout: Seconds for the whole call. None or 0 for no limit, as in kubectl.
-        parallel: Nodes at a time. None or 0 for all.
-        force: Also evict pods without a controller. Nothing creates them again.
-        delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
-        pod_selector: Evict only pods with these labels, as in `kubectl -l`.
-        grace_period: Seconds for each pod to end, by default its own. 0 counts as 1, since it would delete by force.
-        last: See `Drainer`.
-        critical_last: See `Drainer`.
-        keep_one_ready: See `Drainer`.
-        ignore_daemonsets: See `Drainer`.
-        wait_for_volumes: See `Drainer`.
-        volume_timeout: See `Drainer`. If `timeout` ends this wait, the node is drained as well, unless `strict`.
-        strict: See `Drainer`. In a dry run, refused pods are asked again until `timeout`, and then fail their node.
-        disable_eviction: See `Drainer`.
-        skip_wait_for_delete_timeout: See `Drainer`.
-        request_timeout: See `Drainer`.
-        retry_interval: See `Drainer`. Without `throttle` and `metrics` it is 5 s, as in kubectl.
-        dry_run: Change nothing, and return what would be evicted and what is in the way. Raises no `DrainError`. A node is
-            `failed` if a drain would need a person, also for a budget that cannot open by itself or may not be read.
-        on_progress: Called, or awaited, when a node's state changes; what it raises ends the drain. By default the state is
-            logged at INFO, and again every minute.
-        on_cordon: A plain function that is called once with the name of each node that this call cordons, just before the
-            request is sent. It is not called for a node that was already cordoned, or in a dry run.
-        throttle: See `Drainer`.
-        metrics: Where to count.
+        api_client: An `ApiClient`, such as the one that `informer.connect()` yields.
+        nodes: The name of one node, or several names. If nodes have pods under the same PDB, they use its allowed
+            disruptions in this order, so the first node is drained first.
+        timeout: The time limit for the whole call, in seconds or as a timedelta. None or 0 means no limit, as in
+            kubectl.
+        parallel: How many nodes to drain at a time. None or 0 means all of them. All nodes are cordoned at the start in
+            either case.
+        force: Also evict unmanaged pods, which have no controller to recreate them. Without this, such a pod fails the
+            node's drain, and no further pod on that node is evicted.
+        delete_emptydir_data: Also evict pods that have an `emptyDir` volume, whose data is then lost. Without this,
+            such a pod fails the node's drain, and no further pod on that node is evicted.
+        pod_selector: A label selector, such as `app=web`. Only the pods that match it are evicted and waited for.
+        grace_period: The termination grace period in seconds for every evicted pod. By default, each pod gets its own
+            `terminationGracePeriodSeconds`. 0 is treated as 1, because 0 would force-delete the pod. A pod that is
+            already terminating keeps its original grace period on the kubelet (kubernetes#83916).
+        last: A label selector for pods that are evicted only after all ordinary pods on their node are gone, such as a
+            storage plugin. Ordinary pods are those that neither this selector nor `critical_last` holds back.
+        critical_last: Evict pods of the priority classes `system-node-critical` and `system-cluster-critical` after the
+            other pods on their node. They wait only while another pod is terminating or is expected to become
+            evictable, and for at most half of the time until the deadline.
+        keep_one_ready: When the replicas of a workload are spread over several of the drained nodes, delay the eviction
+            of its last ready pod until a replacement is ready. This is best effort and no substitute for a PDB. The
+            wait ends if no replacement is created or can be scheduled, after about a minute if the replacement does not
+            become ready, and early enough for the pod to terminate before the deadline.
+        ignore_daemonsets: Leave DaemonSet pods on the node. If False, such a pod fails the node's drain, as in kubectl.
+            A running DaemonSet pod is never evicted.
+        wait_for_volumes: After the pods are gone, wait until their volumes are detached from the node. The volumes of
+            pods that stay, such as DaemonSet pods, are not waited for.
+        volume_timeout: How long to wait for volumes, in seconds or as a timedelta. None or 0 means no limit. After that
+            time the node counts as drained unless `strict` is set, and `NodeProgress.volumes` names the volumes that
+            are still attached. The same happens if `timeout` expires during this wait.
+        strict: Fail a node that would otherwise count as drained although it has pods in `NodeProgress.left`,
+            `unconfirmed` or `skipped`, or volumes that may still be attached. Use this before you switch a machine off.
+            In a dry run, it also retries rejected evictions until `timeout`, and fails a node on which any is still
+            rejected.
+        disable_eviction: Delete the pods instead of evicting them. This bypasses their PDBs, and requires permission to
+            `delete` pods.
+        skip_wait_for_delete_timeout: Stop waiting for a terminating pod this long after its grace period has ended, in
+            seconds or as a timedelta, and name it in `NodeProgress.skipped`. None or 0 means that the drain keeps
+            waiting.
+        request_timeout: The time limit for each request other than a watch, in seconds or as a timedelta. A request
+            that times out is retried. None or 0 selects the library's default limits.
+        retry_interval: How soon to retry a rejected eviction when no watch can tell that it would now succeed, in
+            seconds or as a timedelta. That is the case if an admission webhook rejected it, or if the caller may not
+            list and watch PDBs. The throttle's interval is the upper limit. The default is 5 s, as in kubectl, or the
+            throttle's interval if you pass `throttle` or `metrics`.
+        dry_run: Change nothing, and report which pods would be evicted and which would block the drain. A dry run never
+            raises `DrainError`. Instead, `NodeProgress.failed` is true for a node whose drain would need a person. That
+            includes a pod that is blocked by a PDB that can never allow a disruption, or by a PDB that the caller may
+            not list.
+        on_progress: A function or coroutine function that is called with a `NodeProgress` whenever a node's state
+            changes. If it raises an exception, the drain ends with that exception. By default, each change is logged at
+            INFO on the logger `eviction.drain`, and an unchanged state is logged again every minute.
+        on_cordon: A plain function that is called once with the name of each node that this call cordons, just before
+            the request is sent. It is not called for a node that was already cordoned, or in a dry run. Use it to undo
+            only your own cordons after a failure.
+        throttle: Paces the retries of rejected evictions. The default is the throttle of `metrics`, or else a new
+            `EvictionThrottle` with an interval of 30 s.
+        metrics: The `EvictionMetrics` in which to record evictions. By default, no eviction metrics are recorded.
+
+    Returns:
+        The final `NodeProgress` of each node.
 
     Raises:
-        DrainError: Time is up, or a node needs a person. The other nodes are drained first.
-        TypeError: An argument is of the wrong kind. Nothing was sent.
-        ValueError: A node's name, a timeout, a selector or the grace period is not valid. Nothing was sent.
+        DrainError: At least one node was not drained, because the timeout expired or a person has to act. A node that
+            fails does not stop the others, so this is raised only after every node has finished.
+        TypeError: An argument has the wrong type. No request was sent.
+        ValueError: A node name, a timeout, a selector, `parallel` or `grace_period` is invalid. No request was sent.
     """
-    api, names = find_api_client(api_client), node_names(nodes)
-    options: dict[str, Any] = {
+    api = find_api_client(api_client)
+    names = node_names(nodes)
+    pod_arguments: dict[str, Any] = {
         "force": force,
         "delete_emptydir_data": delete_emptydir_data,
         "pod_selector": pod_selector,
@@ -140,179 +175,48 @@ async def drain(
         "disable_eviction": disable_eviction,
         "skip_wait_for_delete_timeout": skip_wait_for_delete_timeout,
     }
-    rules = Rules.of(**options)
+    options = DrainOptions.from_arguments(**pod_arguments)
     require_flags(dry_run=dry_run, wait_for_volumes=wait_for_volumes)
-    if retry_interval is None and throttle is None and metrics is None:
+    brings_own_throttle = throttle is not None or metrics is not None
+    if retry_interval is None and not brings_own_throttle:
         retry_interval = KUBECTL_RETRY_SECONDS
-    limits = {"volume_timeout": volume_timeout, "request_timeout": request_timeout, "retry_interval": retry_interval}
-    options |= {name: limit_seconds(limit, name) for name, limit in limits.items()}
-    options |= {"wait_for_volumes": wait_for_volumes, "throttle": throttle, "metrics": metrics}
-    if not (parallel is None or (type(parallel) is int and parallel >= 0)):
-        raise ValueError(f"parallel is a number of nodes, or None for all, not {parallel!r}")
-    if not (on_progress is None or callable(on_progress)):
-        raise TypeError(f"on_progress is a function that takes a NodeProgress, not {on_progress!r}")
-    if not (on_cordon is None or (callable(on_cordon) and not is_asynchronous(on_cordon))):
-        raise TypeError(f"on_cordon is a plain function that takes a node's name, not {on_cordon!r}")
+    drainer_arguments = pod_arguments | {
+        "wait_for_volumes": wait_for_volumes,
+        "volume_timeout": limit_seconds(volume_timeout, "volume_timeout"),
+        "request_timeout": limit_seconds(request_timeout, "request_timeout"),
+        "retry_interval": limit_seconds(retry_interval, "retry_interval"),
+        "throttle": throttle,
+        "metrics": metrics,
+    }
+    _require_parallel(parallel)
+    _require_callbacks(on_progress, on_cordon)
+
     clock = asyncio.get_running_loop().time
     deadline = Deadline(limit_seconds(timeout, "timeout"), clock(), clock)
-    run = _Run(Client(api, None, options["request_timeout"]), rules, deadline, on_progress, on_cordon)
-    await (run.dry_run(names) if dry_run else run.drain(names, parallel or len(names), options))
+    client = Client(api, request_seconds=drainer_arguments["request_timeout"])
+    run = DrainRun(client, options, deadline, on_progress, on_cordon)
+    if dry_run:
+        await run.dry_run(names)
+    else:
+        await run.drain(names, parallel or len(names), drainer_arguments)
+
     result = DrainResult({name: run.latest[name] for name in names})
-    if not (result.done or dry_run):
+    if not result.done and not dry_run:
         raise DrainError(result)
     return result
 
 
-@define
-class _Run:
-    """One call of `drain`."""
+def _require_parallel(parallel: object) -> None:
+    if parallel is None:
+        return
+    if type(parallel) is not int or parallel < 0:
+        raise ValueError(f"parallel is a number of nodes, or None for all, not {parallel!r}")
 
-    client: Client
-    rules: Rules
-    deadline: Deadline
-    on_progress: Callable[[NodeProgress], object] | None
-    on_cordon: Callable[[str], object] | None
-    latest: dict[str, NodeProgress] = field(factory=dict)
-    cordoned: set[str] = field(factory=set)
-    _announced: set[str] = field(factory=set)
-    _woken: defaultdict[str, asyncio.Event] = field(factory=lambda: defaultdict(asyncio.Event))
-    _logged_at: dict[str, float] = field(factory=dict)
-    _slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(REQUESTS_AT_ONCE))
 
-    async def dry_run(self, names: list[str]) -> None:
-        """Report what a drain of each node would do."""
-        if self.rules.disable_eviction:
-            _log.warning(BYPASSED)
-        dry_run = DryRun(self.client, self.rules, self.deadline, self._attempt)
-
-        async def one(name: str) -> None:
-            await self._report(await dry_run.report(name))
-
-        await run_all(map(one, names))
-
-    async def drain(self, names: list[str], parallel: int, options: dict[str, Any]) -> None:
-        """Cordon all nodes, and drain them. A pod may land on one that is done early, so those are looked at again."""
-        async with InformerFactory(self.client.api) as factory:
-            drainer = Drainer(factory, wake=lambda name: self._woken[name].set(), nodes=names, **options)
-            drainer._before_cordon = self._announce_cordon  # noqa: SLF001 - not for users
-            await run_all(map(self._cordon, names))
-            drainer._existed |= self.cordoned  # noqa: SLF001 - not for users
-            todo, turns = [name for name in names if name in self.cordoned], asyncio.Semaphore(parallel)
-            try:
-                for looks_left in range(_LAST_LOOKS, -1, -1):
-                    ended: list[str] = []
-                    await run_all(self._drain_in_turn(drainer, name, turns, ended) for name in todo)
-                    if not (looks_left and ended):
-                        break
-                    done = [name for name in names if self.latest[name].done and name != ended[-1]]
-                    changed = await run_all(map(self._has_changed, done))
-                    todo = list(itertools.compress(done, changed))
-            finally:
-                for name in names:
-                    drainer.forget(name)
-
-    async def _drain_in_turn(self, drainer: Drainer, name: str, turns: asyncio.Semaphore, ended: list[str]) -> None:
-        before = self.latest.get(name, NodeProgress(name))
-        progress = NodeProgress(name, evicted=before.evicted)
-        if turns.locked():
-            await self._report(progress := evolve(progress, problem="cordoned, waits for its turn"))
-        async with turns:
-            await self._drain_node(drainer, progress)
-        if not self.latest[name].done:
-            drainer.forget(name)  # its turns go to the others
-        ended.append(name)
-
-    async def _drain_node(self, drainer: Drainer, progress: NodeProgress) -> None:
-        """Run steps until the node is done or has failed."""
-        name, earlier, woken = progress.node, progress.evicted, self._woken[progress.node]
-
-        def with_earlier(report: NodeProgress) -> NodeProgress:
-            return evolve(report, evicted=(*(key for key in earlier if key not in report.evicted), *report.evicted))
-
-        while not self.deadline.expired:
-            woken.clear()
-            try:
-                progress = with_earlier(await drainer.step(name, deadline=self.deadline))
-            except asyncio.CancelledError:
-                if unreported := drainer._interrupted(name):  # noqa: SLF001 - not for users
-                    await self._report(with_earlier(unreported))
-                raise
-            await self._report(progress)
-            if progress.done or progress.failed:
-                return
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(progress.requeue.delay or 0, self._remind_in(name))):
-                    await woken.wait()
-        await self._report(timed_out(progress, strict=self.rules.strict))
-
-    async def _has_changed(self, name: str) -> bool:
-        """Return whether a node that is done has a pod now that its report does not name."""
-        state, known = NodeState(name, self.rules), self.latest[name]
-
-        async def read() -> None:
-            node, server_time = await requests.read_node(self.client, name)
-            if node.spec.unschedulable:  # else the caller has put it back to use, and it must not be cordoned again
-                state.on_list(node, await requests.list_pods(self.client, name), 0, server_ahead=server_time)
-
-        await self._attempt(read)
-        found = {pod.ref.key for pod in state.pending() + state.leaving(0)} | state.unreadable.keys()
-        return not found <= {*known.left, *known.unconfirmed, *known.skipped}
-
-    async def _cordon(self, name: str) -> None:
-        """Add a node to `cordoned`, or report it as failed."""
-        failures, give_up_at, clock = requests.Failures(), math.inf, asyncio.get_running_loop().time
-        while error := await self._attempt(partial(self._cordon_once, name)):
-            failures.add(error)
-            # An outage is waited for until the deadline, if there is one.
-            outage = self.deadline.remaining() is not None and not await self._server_answers()
-            give_up_at = math.inf if outage else min(give_up_at, clock() + _CORDON_SECONDS)
-            missing = is_gone(error, name)
-            failed = missing or failures.needs_human or clock() >= give_up_at
-            progress = NodeProgress(name, failed=failed, problem=NO_SUCH_NODE if missing else f"not cordoned: {error}")
-            await self._report(progress)
-            if failed:
-                return
-            await asyncio.sleep(self.deadline.clamp(Requeue.after(failures.retry_in)).delay or 0)
-            if self.deadline.expired:
-                await self._report(timed_out(progress))
-                return
-        self.cordoned.add(name)
-
-    async def _cordon_once(self, name: str) -> None:
-        node, _ = await requests.read_node(self.client, name)
-        if not node.spec.unschedulable:
-            self._announce_cordon(name)
-            await requests.set_cordoned(self.client, name, cordoned=True)
-
-    def _announce_cordon(self, name: str) -> None:
-        if self.on_cordon is not None and name not in self._announced:
-            self._announced.add(name)
-            self.on_cordon(name)
-
-    async def _server_answers(self) -> bool:
-        return bool(self.cordoned) and await self._attempt(partial(self._cordon_once, min(self.cordoned))) is None
-
-    async def _attempt(self, request: Callable[[], Awaitable[None]]) -> ApiError | None:
-        """Run a request before the deadline, and return its error."""
-        try:
-            async with asyncio.timeout(self.deadline.remaining()), self._slots:
-                await request()
-        except TimeoutError:
-            return ApiError("no answer before the drain's timeout")
-        except ApiError as error:
-            return error
-        return None
-
-    async def _report(self, progress: NodeProgress) -> None:
-        name = progress.node
-        before, self.latest[name] = self.latest.get(name), progress
-        if self.on_progress is None:
-            if before is None or before.message != progress.message or self._remind_in(name) < EARLY:
-                self._logged_at[name] = asyncio.get_running_loop().time()
-                _log.info("%s", progress.message)
-        elif before != progress and inspect.isawaitable(returned := self.on_progress(progress)):
-            await returned
-
-    def _remind_in(self, name: str) -> float:
-        now = asyncio.get_running_loop().time()
-        return self._logged_at.get(name, now) + _REMIND_SECONDS - now
+def _require_callbacks(on_progress: object, on_cordon: object) -> None:
+    if on_progress is not None and not callable(on_progress):
+        raise TypeError(f"on_progress is a function that takes a NodeProgress, not {on_progress!r}")
+    if on_cordon is None:
+        return
+    if not callable(on_cordon) or is_asynchronous(on_cordon):
+        raise TypeError(f"on_cordon is a plain function that takes a node's name, not {on_cordon!r}")

@@ -1,4 +1,14 @@
-"""Drain nodes in steps that never wait for a pod or a budget."""
+"""Drain nodes in short steps, none of which waits for a pod to terminate or for a PodDisruptionBudget (PDB).
+
+`Drainer._step` runs these stages for one node:
+
+1. Start the informers, and read the node and its pods if a read is due (`_read_if_due`).
+2. Evict the pods that can be evicted now (`_evict`).
+3. If a read has found the node empty, wait for its volumes and then report it as drained (`_finish_empty_node`).
+4. Otherwise report what blocks the node, and when the next step is due (`_next_step_at`).
+
+Between steps, the informers' handlers at the end of this module update the node's state and call `wake`.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +16,7 @@ import asyncio
 import itertools
 import logging
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any, Final
@@ -16,13 +26,15 @@ from attrs import define, evolve, field
 from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue
 from eviction.decide.throttle import EvictionThrottle
-from eviction.drains.decide.comebacks import Comebacks
+from eviction.drains.decide.attempts import PATIENCE_SECONDS
 from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.pod_state import PATIENCE_SECONDS, State
-from eviction.drains.decide.replicas import CREATED_SECONDS, Replicas
-from eviction.drains.decide.rules import Rules, limit_seconds, node_names, require_flags
+from eviction.drains.decide.options import DrainOptions, limit_seconds, node_names, require_flags
+from eviction.drains.decide.pod_state import State
+from eviction.drains.decide.replicas import REPLACEMENT_CREATED_SECONDS, ReplicaTracker
+from eviction.drains.decide.report import report_pods
+from eviction.drains.decide.returning_pods import ReturningPods
 from eviction.drains.objects import (
-    BUDGETS,
+    BUDGET_VERSIONS,
     NODES,
     PODS,
     Node,
@@ -36,8 +48,8 @@ from eviction.drains.progress import NodeProgress, drained, timed_out
 from eviction.drains.send.evictor import Evictor
 from eviction.drains.send.reader import NodeReader
 from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
-from eviction.drains.send.volumes import Attachments, NodeVolumes
-from eviction.drains.send.watches import Watch
+from eviction.drains.send.volumes import AttachmentFinder, NodeVolumes
+from eviction.drains.send.watches import OptionalWatch, pod_field_selectors
 from eviction.metrics import EvictionMetrics
 from informer.core.changes import Change, Quarantined, Removed
 from informer.core.functions import is_asynchronous
@@ -47,66 +59,104 @@ from informer.informers.factory import InformerFactory
 
 _log = logging.getLogger("eviction.drain")
 
-BYPASSED: Final = "pods are deleted, not evicted: their disruption budgets are bypassed"
+BYPASS_WARNING: Final = "pods are deleted, not evicted: their disruption budgets are bypassed"
 
-_FEW_NODES: Final = 10
-_STEP_SECONDS: Final = 30.0
-"""The longest time between two steps of a node."""
-_FORGET_SECONDS: Final = 600.0
-_LATE_SECONDS: Final = 2.0
-"""A node whose step is overdue by so long loses its turns: its drain may have been given up."""
+_MAX_REQUEUE_SECONDS: Final = 30.0
+"""The longest delay that a step requests while the node's drain is unfinished."""
+_ABANDONED_SECONDS: Final = 600.0
+"""A node's drain is forgotten after this long without a step."""
+_REMOVED_NODE_SECONDS: Final = 5.0
+"""The drain of a node that was deleted or uncordoned is forgotten after this long without a step."""
+_OVERDUE_SECONDS: Final = 2.0
+"""PDB queues skip a node whose step is overdue by this long, because the operator may have given up its drain."""
 
 
 @define(eq=False)
-class _Drain:
-    """The drain of one node between two steps. Times are on the loop's clock."""
+class _NodeDrain:
+    """What a `Drainer` keeps for one node between two steps.
+
+    Attributes:
+        state: The node's pods.
+        reader: Reads the node and its pods from the API server.
+        lock: Held while a step runs, so that concurrent steps for the same node run one after another.
+        was_woken: Whether `wake` has been called for the node since its last step began.
+        has_warned: Whether the warning about what remains on the drained node has been logged.
+        expiry: The timer that forgets this drain if no further step comes.
+    """
 
     state: NodeState
     reader: NodeReader
     lock: asyncio.Lock = field(factory=asyncio.Lock)
-    woken: bool = False  # since its last step began
-    warned: bool = False  # of the volumes that it leaves attached
+    was_woken: bool = False
+    has_warned: bool = False
     expiry: asyncio.TimerHandle | None = None
 
 
 class Drainer:
-    """Drains nodes for an operator, whose reconcile function must not wait. Make one for the process.
+    """Drain nodes from an operator, in steps that return without waiting for pods to terminate.
+
+    Create one `Drainer` for the whole process, so that nodes that share a PodDisruptionBudget (PDB) do not compete for
+    it. Call `step` from your reconcile function, and return the requeue that it reports:
 
         drainer = Drainer(manager.factory, wake=controller.add)
-        progress = await drainer.step(node.name)  # in reconcile, which returns progress.requeue
+        progress = await drainer.step(node.name)  # then return progress.requeue
 
-    A node and its pods are read from the server before the first eviction, and again before the node is called done. In
-    between, informers say what changes; they start with the first step. All that is remembered is a hint: after a restart a
-    drain goes on from what the cluster says, and evicts once more a pod that it had `left`.
+    The node and its pods are read from the API server before the first eviction, and again before the node is reported
+    as drained. In between, the `Drainer` relies on informers, which it starts in the first step.
+
+    Nothing has to be persisted. After a restart, a drain continues from the state of the cluster. However, a pod that
+    was reported in `NodeProgress.left` is then evicted once more.
 
     Args:
-        factory: A running factory, for its client and for informers of pods, budgets and cordoned nodes.
-        wake: Called with the name of a node that needs a step before its `requeue` is due. It must not block.
-        nodes: The only nodes that will be drained, if they are known. For up to ten, only their pods are watched.
-        force: Also evict pods without a controller. Nothing creates them again.
-        delete_emptydir_data: Also evict pods with an emptyDir volume. Its data is lost.
-        pod_selector: Evict only pods with these labels, as in `kubectl -l`.
-        grace_period: Seconds for each pod to end, by default its own. 0 counts as 1, since it would delete by force.
-        last: Pods with these labels go only when the others are gone.
-        critical_last: Pods of the two system priority classes wait while another pod is leaving, or waits for a budget that can
-            open by itself; for half of the time until the deadline at most.
-        keep_one_ready: An app's last ready pod waits while its replicas on other nodes terminate or their replacement starts,
-            but only while its grace period still fits before the deadline.
-        ignore_daemonsets: With False, a pod of a DaemonSet fails the drain, as in kubectl. It is never evicted.
-        wait_for_volumes: Once the pods are gone, wait until only the volumes of pods that stay are attached.
-        volume_timeout: Seconds for that; None or 0 for no limit. Then the node is done, and the report names the volumes.
-        strict: Fail a node that would be done with pods `left`, `unconfirmed` or `skipped`, or with volumes that may be attached.
-        disable_eviction: Delete pods in place of evicting them, which bypasses their budgets.
-        skip_wait_for_delete_timeout: Do not wait for a pod whose grace period ended so many seconds ago; None or 0 to wait.
-        request_timeout: Seconds for each request but watches, after which it is repeated.
-        retry_interval: Seconds until a refused pod is asked again, if no watch tells when it may go: behind a webhook, or a
-            budget that may not be read. By default, and at most, the throttle's.
-        throttle: Paces refused evictions. By default that of `metrics`, or one with an interval of 30 s.
-        metrics: Where to count.
+        factory: An `InformerFactory`, such as `manager.factory`, which must be running when `step` is called. It
+            provides the API client, and the informers of pods, PDBs and cordoned nodes.
+        wake: A plain function, such as `controller.add`, that is called with the name of a node that needs a step
+            before its `requeue` is due. It must not block.
+        nodes: The names of the only nodes that will be drained, if you know them. For up to ten nodes, only the pods on
+            those nodes are watched. Otherwise all scheduled pods in the cluster are watched.
+        force: Also evict unmanaged pods, which have no controller to recreate them. Without this, such a pod fails the
+            node's drain, and no further pod on that node is evicted.
+        delete_emptydir_data: Also evict pods that have an `emptyDir` volume, whose data is then lost. Without this,
+            such a pod fails the node's drain, and no further pod on that node is evicted.
+        pod_selector: A label selector, such as `app=web`. Only the pods that match it are evicted and waited for.
+        grace_period: The termination grace period in seconds for every evicted pod. By default, each pod gets its own
+            `terminationGracePeriodSeconds`. 0 is treated as 1, because 0 would force-delete the pod. A pod that is
+            already terminating keeps its original grace period on the kubelet (kubernetes#83916).
+        last: A label selector for pods that are evicted only after all ordinary pods on their node are gone, such as a
+            storage plugin. Ordinary pods are those that neither this selector nor `critical_last` holds back.
+        critical_last: Evict pods of the priority classes `system-node-critical` and `system-cluster-critical` after the
+            other pods on their node. They wait only while another pod is terminating or is expected to become
+            evictable, and for at most half of the time until the deadline.
+        keep_one_ready: When the replicas of a workload are spread over several of the drained nodes, delay the eviction
+            of its last ready pod until a replacement is ready. This is best effort and no substitute for a PDB. The
+            wait ends if no replacement is created or can be scheduled, after about a minute if the replacement does not
+            become ready, and early enough for the pod to terminate before the deadline.
+        ignore_daemonsets: Leave DaemonSet pods on the node. If False, such a pod fails the node's drain, as in kubectl.
+            A running DaemonSet pod is never evicted.
+        wait_for_volumes: After the pods are gone, wait until their volumes are detached from the node. The volumes of
+            pods that stay, such as DaemonSet pods, are not waited for.
+        volume_timeout: How long to wait for volumes, in seconds or as a timedelta. None or 0 means no limit. After that
+            time the node counts as drained unless `strict` is set, and `NodeProgress.volumes` names the volumes that
+            are still attached.
+        strict: Fail a node that would otherwise count as drained although it has pods in `NodeProgress.left`,
+            `unconfirmed` or `skipped`, or volumes that may still be attached. Use this before you switch a machine off.
+        disable_eviction: Delete the pods instead of evicting them. This bypasses their PDBs, and requires permission to
+            `delete` pods.
+        skip_wait_for_delete_timeout: Stop waiting for a terminating pod this long after its grace period has ended, in
+            seconds or as a timedelta, and name it in `NodeProgress.skipped`. None or 0 means that the drain keeps
+            waiting.
+        request_timeout: The time limit for each request other than a watch, in seconds or as a timedelta. A request
+            that times out is retried. None or 0 selects the library's default limits.
+        retry_interval: How soon to retry a rejected eviction when no watch can tell that it would now succeed, in
+            seconds or as a timedelta. That is the case if an admission webhook rejected it, or if the caller may not
+            list and watch PDBs. The throttle's interval is the upper limit. It is also the default.
+        throttle: Paces the retries of rejected evictions. The default is the throttle of `metrics`, or else a new
+            `EvictionThrottle` with an interval of 30 s.
+        metrics: The `EvictionMetrics` in which to record evictions. By default, no eviction metrics are recorded.
 
     Raises:
-        TypeError: `factory` is not a factory, or `wake` not a plain function.
-        ValueError: A node's name, a selector, the grace period or a timeout is not valid.
+        TypeError: An argument has the wrong type, or `wake` is a coroutine function.
+        ValueError: A node name, a selector, a timeout or `grace_period` is invalid.
     """
 
     def __init__(
@@ -134,18 +184,10 @@ class Drainer:
         throttle: EvictionThrottle | None = None,
         metrics: EvictionMetrics | None = None,
     ) -> None:
-        if not isinstance(factory, InformerFactory):
-            raise TypeError(
-                f"a Drainer needs an InformerFactory, such as manager.factory, not {type(factory).__name__}"
-            )
-        if not callable(wake) or is_asynchronous(wake):
-            raise TypeError("wake must be a plain function that takes a node's name, such as controller.add")
-        for name, given, kind in (("throttle", throttle, EvictionThrottle), ("metrics", metrics, EvictionMetrics)):
-            if given is not None and not isinstance(given, kind):
-                raise TypeError(f"{name} is an {kind.__name__}, not {type(given).__name__}")
+        _require_types(factory, wake, throttle, metrics)
         request_seconds = limit_seconds(request_timeout, "request_timeout")
-        self._client, self._on_wake = Client(factory.api_client, factory.on_unauthorized, request_seconds), wake
-        self._rules = Rules.of(
+        self._client = Client(factory.api_client, factory.on_unauthorized, request_seconds)
+        self._options = DrainOptions.from_arguments(
             force=force,
             delete_emptydir_data=delete_emptydir_data,
             pod_selector=pod_selector,
@@ -159,217 +201,360 @@ class Drainer:
             skip_wait_for_delete_timeout=skip_wait_for_delete_timeout,
         )
         require_flags(wait_for_volumes=wait_for_volumes)
-        self._attachments = Attachments(self._client) if wait_for_volumes else None
-        self._volume_limit = limit_seconds(volume_timeout, "volume_timeout") or math.inf
+        self._attachment_finder = AttachmentFinder(self._client) if wait_for_volumes else None
+        self._volume_seconds = limit_seconds(volume_timeout, "volume_timeout") or math.inf
+        retry_seconds = limit_seconds(retry_interval, "retry_interval") or math.inf
+        self._permitted_nodes = None if nodes is None else set(node_names(nodes))
+
         self._loop = asyncio.get_running_loop()
         self._now = self._loop.time
-        throttle = throttle or (metrics.throttle if metrics else EvictionThrottle(clock=self._now))
-        self._slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
-        retry_seconds = limit_seconds(retry_interval, "retry_interval") or math.inf
+        self._on_wake = wake
+        if throttle is None:
+            throttle = EvictionThrottle(clock=self._now) if metrics is None else metrics.throttle
+        self._request_slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
         self._evictor = Evictor(
-            self._client, throttle, metrics, self._slots, wake=self._wake, retry_seconds=retry_seconds
+            self._client, throttle, metrics, self._request_slots, wake=self._wake, retry_seconds=retry_seconds
         )
-        self._comebacks, self._replicas = Comebacks(), Replicas()
-        self._existed: set[str] = set()  # the nodes that `drain` has cordoned
-        self._before_cordon: Callable[[str], None] = lambda _node: None
+        self._returning_pods = ReturningPods()
+        self._replicas = ReplicaTracker()
         self._ranks = itertools.count()
-        self._drains: dict[str, _Drain] = {}
-        self._only = None if nodes is None else set(node_names(nodes))
+        self._drains: dict[str, _NodeDrain] = {}
+        # `drain` sets these two through `_take_over`.
+        self._cordoned_by_caller: set[str] = set()
+        self._before_cordon: Callable[[str], None] = lambda _node: None
 
-        # Each watch holds one of the client's connections.
-        pool = getattr(getattr(factory.api_client, "configuration", None), "connection_pool_maxsize", None) or math.inf
-        few = sorted(self._only) if self._only and len(self._only) <= min(_FEW_NODES, pool / 4) else []
-        by_node = [f"spec.nodeName={node}" for node in few] or ["spec.nodeName!="]
-        polls = "a drain would not have to poll"
-        interval = min(throttle.interval, retry_seconds)
-        waits = f"a drain would use a budget as soon as it opens, instead of asking every {interval:g} s"
-        self._pod_watch = Watch(factory, [PODS], by_node, decode_pod, self._on_pod, polls)
-        self._node_watch = Watch(factory, [NODES], ["spec.unschedulable=true"], decode_node, self._on_node, polls)
-        self._budget_watch = Watch(factory, BUDGETS, ["metadata.name!="], KubeObject.to_dict, self._on_budget, waits)
-        self._watches = [self._pod_watch, self._node_watch, *([] if disable_eviction else [self._budget_watch])]
+        self._create_watches(factory, poll_seconds=min(throttle.interval, retry_seconds))
         if disable_eviction:
-            _log.warning(BYPASSED)
+            _log.warning(BYPASS_WARNING)
+
+    def _create_watches(self, factory: InformerFactory, *, poll_seconds: float) -> None:
+        benefit = "a drain would not have to poll"
+        pod_selectors = pod_field_selectors(self._permitted_nodes, factory.api_client)
+        self._pod_watch = OptionalWatch(factory, [PODS], pod_selectors, decode_pod, self._on_pod, benefit)
+        cordoned = ["spec.unschedulable=true"]
+        self._node_watch = OptionalWatch(factory, [NODES], cordoned, decode_node, self._on_node, benefit)
+
+        benefit = f"a drain would use a budget as soon as it opens, instead of asking every {poll_seconds:g} s"
+        everything = ["metadata.name!="]
+        self._budget_watch = OptionalWatch(
+            factory, BUDGET_VERSIONS, everything, KubeObject.to_dict, self._on_budget, benefit
+        )
+        self._watches = [self._pod_watch, self._node_watch]
+        if not self._options.disable_eviction:  # deleting a pod does not involve its PDB
+            self._watches.append(self._budget_watch)
 
     async def step(
         self, node: str, /, *, deadline: Deadline | None = None, volume_timeout: float | timedelta | None = None
     ) -> NodeProgress:
-        """Cordon the node, evict the pods that can go now, and report. Trouble with the cluster is reported, not raised.
+        """Cordon a node, evict the pods that can be evicted now, and report how far its drain has got.
+
+        Call this again when the returned `requeue` is due, or when `wake` is called for the node. Calling it more often
+        does no harm. Failed requests and blocked pods are reported in the result, and are not raised.
 
         Args:
-            node: Its name. Nodes take turns at a budget in the order of their first steps.
-            deadline: After it, a step changes nothing: it reports `done` or `failed`, and asks for no requeue.
-            volume_timeout: For this node, in place of the Drainer's; 0 for no limit. The deadline then bounds only the wait for
-                pods, as `nodeDrainTimeout` does beside `nodeVolumeDetachTimeout` in Cluster API.
+            node: The name of the node. If nodes have pods under the same PodDisruptionBudget, they use its allowed
+                disruptions in the order of their first steps.
+            deadline: When the node's drain times out. By default, it never does. After the deadline, a step changes
+                nothing in the cluster, and reports the node as either `done` or `failed`.
+            volume_timeout: How long to wait for this node's volumes to detach, in seconds or as a timedelta, instead of
+                the `volume_timeout` of the `Drainer`. 0 means no limit. If you pass it, `deadline` limits only the wait
+                for pods, just as `nodeDrainTimeout` and `nodeVolumeDetachTimeout` are separate limits in Cluster API.
+
+        Returns:
+            The state of the node's drain.
 
         Raises:
-            TypeError: `node` is not a text, or `deadline` not a `Deadline`.
-            ValueError: No node can have this name, it is not one of `nodes`, or the timeout is not valid.
+            TypeError: `node` is not a string, or `deadline` is not a `Deadline`.
+            ValueError: `node` is not a valid node name or is not among the `nodes` of this `Drainer`, or
+                `volume_timeout` is invalid.
         """
-        require_node_name(node)
-        if self._only is not None and node not in self._only:
-            raise ValueError(
-                f"{node} is not among the `nodes` of this Drainer; leave that argument out to drain any node"
-            )
+        self._require_permitted_node(node)
         if not isinstance(deadline, Deadline | None):
             raise TypeError(f"deadline is a Deadline, such as Deadline.since(started_at, 600), not {deadline!r}")
-        volume_limit = None if volume_timeout is None else limit_seconds(volume_timeout, "volume_timeout") or math.inf
-        if node not in self._drains:
-            state = NodeState(node, self._rules, next(self._ranks), self._now(), self._comebacks, self._replicas)
-            volumes = None if self._attachments is None else NodeVolumes(self._attachments, self._now())
-            reader = NodeReader(self._client, self._before_cordon, state, volumes, node in self._existed)
-            self._drains[node] = _Drain(state, reader)
-        drain, delay = self._drains[node], 0.0
+        own_volume_seconds = None
+        if volume_timeout is not None:
+            own_volume_seconds = limit_seconds(volume_timeout, "volume_timeout") or math.inf
+
+        drain = self._drains.get(node) or self._begin(node)
         async with drain.lock:
-            drain.woken = False
-            self._forget_in(drain, None)
+            drain.was_woken = False
+            self._set_expiry(drain, None)
+            requeue_seconds = 0.0
             try:
-                progress = await self._step(drain, deadline or Deadline(), volume_limit)
-                delay = progress.requeue.delay or 0.0
+                progress = await self._step(drain, deadline or Deadline(), own_volume_seconds)
+                requeue_seconds = progress.requeue.delay or 0.0
             finally:
-                drain.state.expected_by = self._now() + (0.0 if drain.woken else delay) + _LATE_SECONDS
-                if self._drains.get(node) is drain:
-                    self._forget_in(drain, _FORGET_SECONDS)
-                elif node not in self._drains:  # forgotten during this step
-                    self._evictor.forget(drain.state)
-                    drain.state.close(self._now())
+                self._after_step(drain, requeue_seconds)
         return progress
 
     def forget(self, node: str, /) -> None:
-        """Give up the drain of a node, which stays cordoned. Ten minutes without a step do the same."""
+        """Give up the drain of a node, so that it no longer delays nodes that share a PodDisruptionBudget with it.
+
+        The node stays cordoned, and a later `step` begins a new drain. An unknown node is ignored. A drain is also
+        given up automatically after ten minutes without a step.
+
+        Args:
+            node: The name of the node.
+        """
         self._end(node)
-        self._comebacks.forget(node)
+        self._returning_pods.forget(node)
+
+    # ------------------------------------------------------------------ for `drain`
+
+    def _take_over(self, cordoned: Iterable[str], *, before_cordon: Callable[[str], None]) -> None:
+        """Accept the nodes that `drain` has cordoned, and the function to call before any of them is cordoned again."""
+        self._cordoned_by_caller.update(cordoned)
+        self._before_cordon = before_cordon
+
+    def _report_interrupted(self, node: str) -> NodeProgress | None:
+        """Return the progress of a node whose step was cancelled, or None if no eviction has been sent for it."""
+        drain = self._drains.get(node)
+        if drain is None or not drain.state.has_sent_eviction:
+            return None
+        return report_pods(drain.state, self._now())
+
+    # ------------------------------------------------------------------ the beginning and end of a node's drain
+
+    def _require_permitted_node(self, node: str) -> None:
+        require_node_name(node)
+        if self._permitted_nodes is not None and node not in self._permitted_nodes:
+            raise ValueError(
+                f"{node} is not among the `nodes` of this Drainer; leave that argument out to drain any node"
+            )
+
+    def _begin(self, node: str) -> _NodeDrain:
+        now = self._now()
+        state = NodeState(node, self._options, next(self._ranks), now, self._returning_pods, self._replicas)
+        volumes = None if self._attachment_finder is None else NodeVolumes(self._attachment_finder, now)
+        has_existed = node in self._cordoned_by_caller
+        reader = NodeReader(self._client, self._before_cordon, state, volumes, has_existed)
+        drain = self._drains[node] = _NodeDrain(state, reader)
+        return drain
+
+    def _after_step(self, drain: _NodeDrain, requeue_seconds: float) -> None:
+        """Record when the node's next step is expected, or clean up if the drain has ended during the step."""
+        name = drain.state.name
+        next_step_seconds = 0.0 if drain.was_woken else requeue_seconds
+        drain.state.overdue_at = self._now() + next_step_seconds + _OVERDUE_SECONDS
+        if self._drains.get(name) is drain:
+            self._set_expiry(drain, _ABANDONED_SECONDS)
+        elif name not in self._drains:
+            # If `forget` was called during the step, the rest of the step may have rejoined the queues.
+            self._release(drain)
 
     def _end(self, node: str) -> None:
-        """Forget all of a node but the pods that come back to it, which its next step would evict again."""
-        if (drain := self._drains.pop(node, None)) is not None:
-            self._forget_in(drain, None)
-            self._evictor.forget(drain.state)
-            drain.state.close(self._now())
-        if node not in self._existed:  # `drain` looks at its nodes once more
-            self._comebacks.forget_if_unused(node)
+        """Forget a node's drain, but remember the pods that have returned to it, so that no later step evicts them."""
+        drain = self._drains.pop(node, None)
+        if drain is not None:
+            self._set_expiry(drain, None)
+            self._release(drain)
+        # `drain` checks its finished nodes for new pods, and needs the record to recognize a replacement among them.
+        if node not in self._cordoned_by_caller:
+            self._returning_pods.forget_if_unused(node)
 
-    def _interrupted(self, node: str) -> NodeProgress | None:
-        """Report a node whose step was cancelled; None if no eviction was sent for it."""
-        drain = self._drains.get(node)
-        return drain.state.progress(self._now()) if drain is not None and drain.state.has_asked else None
+    def _release(self, drain: _NodeDrain) -> None:
+        self._evictor.forget(drain.state)
+        drain.state.close(self._now())
 
-    async def _step(self, drain: _Drain, deadline: Deadline, volume_limit: float | None) -> NodeProgress:
-        state, reader, remaining = drain.state, drain.reader, deadline.remaining()
-        state.ends_at = math.inf if remaining is None else self._now() + remaining
-        if end := await self._read_if_due(reader, deadline, volume_limit or self._volume_limit):
-            self.forget(state.name)
-            return end
-        error, due = reader.failures.last, math.inf
-        if deadline.expired or any(pod.state is State.NEEDS_CONSENT for pod in state.pending()):
-            self._evictor.forget(state)
-        elif error or (self._budget_watch.stumbled and len(self._drains) > 1):  # without budgets there are no turns
-            self._evictor.turns.expect(state)
-        else:
-            state.expected_by = self._now() + PATIENCE_SECONDS
-            due = await self._evictor.evict(state, deadline)
-        now = self._now()
-        progress = state.progress(now)
-        if error:
-            progress = evolve(progress, problem=str(error), failed=reader.failures.needs_human)
-        if progress.blocked:
-            reader.emptied_at = None
-        if reader.emptied_at is not None and not (error and reader.stale):  # it may have been uncordoned since
-            if volume_limit is None:
-                return self._detach(drain, progress, reader.emptied_at + self._volume_limit, deadline)
-            return self._detach(drain, progress, reader.emptied_at + volume_limit, Deadline())
-        if deadline.expired:
-            self._evictor.forget(state)
-            return timed_out(progress)
-        budgets_due = self._budget_watch.retry_at if self._budget_watch in self._watches else math.inf
-        due = min(due, max(now + 1, budgets_due), now + _STEP_SECONDS)
-        if error or reader.stale or state.leaving(now) or not state.pending():  # refused pods are not worth a poll
-            due = min(due, self._read_due(reader))
-        return evolve(progress, requeue=deadline.clamp(Requeue.after(due - now)))
-
-    def _detach(self, drain: _Drain, progress: NodeProgress, ends_at: float, deadline: Deadline) -> NodeProgress:
-        """Report a node whose pods are gone."""
-        reader, now = drain.reader, self._now()
-        if reader.stale:
-            return evolve(progress, requeue=Requeue.NOW)
-        progress = evolve(progress, volumes=reader.attached, problem=progress.problem or reader.volume_problem)
-        if not (reader.detached or deadline.expired or ends_at <= now + EARLY):
-            requeue = deadline.clamp(Requeue.after(min(ends_at, self._read_due(reader)) - now))
-            return evolve(progress, detaching=True, requeue=requeue)
-        back_by = (reader.emptied_at or now) + CREATED_SECONDS
-        if self._rules.strict and self._comebacks.expects(drain.state.name) and now + EARLY < back_by:
-            reader.stale = True
-            if not deadline.expired:
-                requeue = deadline.clamp(Requeue.after(back_by - now))
-                return evolve(progress, problem="waits a moment for pods that may come back", requeue=requeue)
-        warned, drain.warned, reader.stale = drain.warned, True, True
-        progress = drained(progress, strict=self._rules.strict, warn=not warned)
-        if progress.failed:  # what is in the way may yet go
-            return progress if deadline.expired else evolve(progress, requeue=Requeue.after(_STEP_SECONDS))
-        if reader.detached:  # else the next step would begin the wait anew
-            self._end(drain.state.name)
-        return progress
-
-    def _read_due(self, reader: NodeReader) -> float:
-        return reader.due(watched=self._watched(), nodes=len(self._drains))
-
-    async def _read_if_due(self, reader: NodeReader, deadline: Deadline, volume_limit: float) -> NodeProgress | None:
-        with suppress(TimeoutError):
-            # After the deadline the node is still read: it may have been drained in time.
-            async with asyncio.timeout(deadline.remaining() or None):
-                await run_all(watch.start() for watch in self._watches)
-                if self._read_due(reader) <= self._now() + EARLY:
-                    reader.state.expected_by = self._now() + PATIENCE_SECONDS
-                    if reader.state.node is None:
-                        self._evictor.turns.expect(reader.state)
-                    async with self._slots:
-                        if end := await reader.read(watched=self._watched(), may_cordon=not deadline.expired):
-                            return end
-                    if reader.emptied_at is not None:
-                        self._evictor.forget(reader.state)
-                    await reader.read_volumes(min(max(volume_limit, PATIENCE_SECONDS), _STEP_SECONDS))
-        return None
-
-    def _watched(self) -> bool:
-        return self._pod_watch.live and self._node_watch.live
-
-    # ------------------------------------------------------------------ between steps
-
-    def _forget_in(self, drain: _Drain, seconds: float | None) -> None:
+    def _set_expiry(self, drain: _NodeDrain, seconds: float | None) -> None:
+        """Restart the timer that ends an abandoned drain. With None, only cancel the timer."""
         if drain.expiry is not None:
             drain.expiry.cancel()
         drain.expiry = None if seconds is None else self._loop.call_later(seconds, self._end, drain.state.name)
 
+    # ------------------------------------------------------------------ one step
+
+    async def _step(self, drain: _NodeDrain, deadline: Deadline, own_volume_seconds: float | None) -> NodeProgress:
+        state = drain.state
+        reader = drain.reader
+        remaining = deadline.remaining()
+        state.deadline_at = math.inf if remaining is None else self._now() + remaining
+        volume_seconds = own_volume_seconds or self._volume_seconds
+
+        if final_report := await self._read_if_due(reader, deadline, volume_seconds):
+            self.forget(state.name)
+            return final_report
+        read_error = reader.failures.last
+        next_eviction_at = await self._evict(drain, deadline)
+
+        now = self._now()
+        progress = report_pods(state, now)
+        if read_error:
+            progress = evolve(progress, problem=str(read_error), failed=reader.failures.needs_human)
+        if progress.blocked:
+            reader.emptied_at = None  # a watch has shown a new pod since the last read
+
+        # If the node has changed and cannot be read, then it may have been uncordoned and may have new pods.
+        may_have_new_pods = read_error is not None and reader.stale
+        if reader.emptied_at is not None and not may_have_new_pods:
+            volume_deadline = deadline if own_volume_seconds is None else Deadline()
+            return self._finish_empty_node(drain, progress, reader.emptied_at + volume_seconds, volume_deadline)
+        if deadline.expired:
+            self._evictor.forget(state)
+            return timed_out(progress)
+        delay = self._next_step_at(drain, next_eviction_at, now) - now
+        return evolve(progress, requeue=deadline.clamp(Requeue.after(delay)))
+
+    async def _read_if_due(self, reader: NodeReader, deadline: Deadline, volume_seconds: float) -> NodeProgress | None:
+        """Start the informers, and read the node if due. Return a final report if the node is missing or replaced."""
+        with suppress(TimeoutError):
+            # A step that begins after the deadline reads without a time limit, because the node may have been drained
+            # in time.
+            async with asyncio.timeout(deadline.remaining() or None):
+                await run_all(watch.start() for watch in self._watches)
+                if self._next_read_at(reader) <= self._now() + EARLY:
+                    return await self._read(reader, deadline, volume_seconds)
+        return None
+
+    async def _read(self, reader: NodeReader, deadline: Deadline, volume_seconds: float) -> NodeProgress | None:
+        state = reader.state
+        state.overdue_at = self._now() + PATIENCE_SECONDS
+        if state.node is None:
+            self._evictor.scheduler.reserve(state)  # a later node whose list returns sooner must not overtake this one
+        async with self._request_slots:
+            final_report = await reader.read(watches_are_live=self._watches_are_live(), may_cordon=not deadline.expired)
+        if final_report is not None:
+            return final_report
+        if reader.emptied_at is not None:
+            self._evictor.forget(state)  # do not delay other nodes while this node checks its volumes
+        await reader.read_volumes(min(max(volume_seconds, PATIENCE_SECONDS), _MAX_REQUEUE_SECONDS))
+        return None
+
+    async def _evict(self, drain: _NodeDrain, deadline: Deadline) -> float:
+        """Evict the pods that can be evicted now. Return when the next eviction may be due, which can be infinity."""
+        state = drain.state
+        # Like kubectl, evict nothing from a node whose drain cannot finish without a person's consent.
+        needs_consent = any(pod.state is State.NEEDS_CONSENT for pod in state.pending())
+        if deadline.expired or needs_consent:
+            self._evictor.forget(state)
+            return math.inf
+        # Without the PDB informer there are no queues, and several nodes would compete for the allowed disruptions.
+        waits_for_budget_watch = self._budget_watch.will_retry_shortly and len(self._drains) > 1
+        if drain.reader.failures.last or waits_for_budget_watch:
+            self._evictor.scheduler.reserve(state)
+            return math.inf
+        state.overdue_at = self._now() + PATIENCE_SECONDS
+        return await self._evictor.evict(state, deadline)
+
+    def _next_step_at(self, drain: _NodeDrain, next_eviction_at: float, now: float) -> float:
+        """Return when a node that still has pods needs its next step, unless it is woken earlier."""
+        times = [next_eviction_at, now + _MAX_REQUEUE_SECONDS]
+        if self._budget_watch in self._watches:
+            times.append(max(now + 1, self._budget_watch.retry_at))  # only a step retries starting the informer
+        if self._is_worth_polling(drain, now):
+            times.append(self._next_read_at(drain.reader))
+        return min(times)
+
+    def _is_worth_polling(self, drain: _NodeDrain, now: float) -> bool:
+        """Return whether a read alone justifies a step. It does not if all remaining pods wait for their eviction."""
+        if drain.reader.failures.last or drain.reader.stale:
+            return True
+        return bool(drain.state.leaving(now)) or not drain.state.pending()
+
+    def _finish_empty_node(
+        self, drain: _NodeDrain, progress: NodeProgress, volume_wait_ends_at: float, deadline: Deadline
+    ) -> NodeProgress:
+        """Return the progress of a node on which the last read found no pod that has to leave."""
+        reader = drain.reader
+        now = self._now()
+        if reader.stale:
+            return evolve(progress, requeue=Requeue.NOW)  # the node has changed since that read
+        progress = evolve(progress, volumes=reader.attached, problem=progress.problem or reader.volume_problem)
+
+        volume_wait_is_over = deadline.expired or volume_wait_ends_at <= now + EARLY
+        if not reader.detached and not volume_wait_is_over:
+            delay = min(volume_wait_ends_at, self._next_read_at(reader)) - now
+            return evolve(progress, detaching=True, requeue=deadline.clamp(Requeue.after(delay)))
+
+        reader.stale = True  # any further step has to confirm that the node is still empty
+        delay = self._seconds_to_wait_for_returning_pods(drain, now)
+        if delay > EARLY and not deadline.expired:
+            problem = "waits a moment for pods that may come back"
+            return evolve(progress, problem=problem, requeue=deadline.clamp(Requeue.after(delay)))
+        return self._report_drained(drain, progress, deadline)
+
+    def _seconds_to_wait_for_returning_pods(self, drain: _NodeDrain, now: float) -> float:
+        """Return how long a strict drain still waits on an empty node.
+
+        A StatefulSet creates a replacement only after the old pod is gone. If that replacement tolerates the cordon, it
+        can return to the node just after the node has become empty, and a strict drain has to report it.
+        """
+        if not self._options.strict or not self._returning_pods.expects_return(drain.state.name):
+            return 0.0
+        return (drain.reader.emptied_at or now) + REPLACEMENT_CREATED_SECONDS - now
+
+    def _report_drained(self, drain: _NodeDrain, progress: NodeProgress, deadline: Deadline) -> NodeProgress:
+        progress = drained(progress, strict=self._options.strict, warn=not drain.has_warned)
+        drain.has_warned = True
+        if progress.failed:
+            # `strict` has failed the node. What remains on it may still disappear, so keep checking until the deadline.
+            return progress if deadline.expired else evolve(progress, requeue=Requeue.after(_MAX_REQUEUE_SECONDS))
+        # If volumes are still attached, keep the state. Otherwise the next step would wait for them all over again.
+        if drain.reader.detached:
+            self._end(drain.state.name)
+        return progress
+
+    def _next_read_at(self, reader: NodeReader) -> float:
+        return reader.next_read_at(watches_are_live=self._watches_are_live(), node_count=len(self._drains))
+
+    def _watches_are_live(self) -> bool:
+        return self._pod_watch.is_live and self._node_watch.is_live
+
+    # ------------------------------------------------------------------ between steps
+
     def _wake(self, node: str) -> None:
-        if (drain := self._drains.get(node)) is not None:
-            drain.woken = True
-            if not drain.lock.locked():
-                drain.state.expected_by = min(drain.state.expected_by, self._now() + _LATE_SECONDS)
-            self._on_wake(node)
+        drain = self._drains.get(node)
+        if drain is None:
+            return
+        drain.was_woken = True
+        if not drain.lock.locked():  # a step that is running sets this time when it ends
+            drain.state.overdue_at = min(drain.state.overdue_at, self._now() + _OVERDUE_SECONDS)
+        self._on_wake(node)
 
     def _on_pod(self, change: Change[Pod]) -> None:
         pod = last_state(change)
-        if pod is None or (drain := self._drains.get(pod.spec.node_name)) is None:
+        if pod is None:
+            return  # the pod has never been decoded, so its node is unknown; the next read of that node finds it
+        drain = self._drains.get(pod.spec.node_name)
+        if drain is None:
             return
         if isinstance(change, Quarantined) or pod.key in drain.state.unreadable:
-            drain.reader.stale = True
-        elif not drain.state.on_event(pod, self._now(), gone=isinstance(change, Removed)):
-            return
-        self._wake(drain.state.name)
+            drain.reader.stale = True  # only a list updates the pods that cannot be decoded
+            self._wake(drain.state.name)
+        elif drain.state.on_event(pod, self._now(), deleted=isinstance(change, Removed)):
+            self._wake(drain.state.name)
 
     def _on_node(self, change: Change[Node]) -> None:
-        if (node := last_state(change)) is None:
+        node = last_state(change)
+        if node is None:
             return
-        if removed := isinstance(change, Removed):  # deleted or uncordoned
-            self._comebacks.forget(node.metadata.name)
-        if (drain := self._drains.get(node.metadata.name)) is None:
+        name = node.metadata.name
+        # The informer selects cordoned nodes, so a node is removed from it when it is deleted or uncordoned.
+        removed = isinstance(change, Removed)
+        if removed:
+            self._returning_pods.forget(name)
+
+        drain = self._drains.get(name)
+        if drain is None:
             return
         if removed and not drain.lock.locked():
-            self._forget_in(drain, 5.0)  # a controller runs no step for a node that is gone
+            self._set_expiry(drain, _REMOVED_NODE_SECONDS)  # a controller does not reconcile a deleted node
         if drain.reader.volumes is not None:
             drain.reader.volumes.on_node(node)
         if removed or node.unreachable != drain.state.unreachable:
             drain.reader.stale = True
-            self._wake(drain.state.name)
+            self._wake(name)
 
     def _on_budget(self, change: Change[dict[str, Any]]) -> None:
-        self._evictor.turns.on_budget(change, self._budget_watch.informers[0].resource.api_version)
+        self._evictor.scheduler.on_budget(change, self._budget_watch.informers[0].resource.api_version)
+
+
+def _require_types(factory: object, wake: object, throttle: object, metrics: object) -> None:
+    if not isinstance(factory, InformerFactory):
+        raise TypeError(f"a Drainer needs an InformerFactory, such as manager.factory, not {type(factory).__name__}")
+    if not callable(wake) or is_asynchronous(wake):
+        raise TypeError("wake must be a plain function that takes a node's name, such as controller.add")
+    if not isinstance(throttle, EvictionThrottle | None):
+        raise TypeError(f"throttle is an EvictionThrottle, not {type(throttle).__name__}")
+    if not isinstance(metrics, EvictionMetrics | None):
+        raise TypeError(f"metrics is an EvictionMetrics, not {type(metrics).__name__}")

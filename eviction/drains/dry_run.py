@@ -1,4 +1,13 @@
-"""The dry run of a node's drain: ask the server about the cordon and each eviction, and change nothing."""
+"""Predict the drain of a node with server-side dry runs, which change nothing.
+
+1. Read the node and its pods, and dry-run the cordon (`_read`).
+2. Dry-run the eviction of each pod that the drain's options permit (`_try_eviction`).
+3. For a pod that a PodDisruptionBudget (PDB) rejects, read the PDB to see whether waiting could help
+   (`_would_wait_forever`).
+4. With `strict`, repeat from step 2 for the rejected pods until the deadline, as `kubectl drain --dry-run=server` does.
+
+A dry run judges each pod alone: an accepted eviction does not use up a disruption that the PDB allows.
+"""
 
 from __future__ import annotations
 
@@ -12,107 +21,142 @@ from attrs import define, evolve, field
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.refusal import RefusalKind
+from eviction.drains.decide.known_budgets import KnownBudget
 from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.options import DrainOptions
 from eviction.drains.decide.pod_state import PodState, State
-from eviction.drains.decide.rules import Rules
-from eviction.drains.decide.turns import KnownBudget
-from eviction.drains.objects import BUDGETS
+from eviction.drains.decide.report import report_pods
+from eviction.drains.objects import BUDGET_VERSIONS
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.send import requests
 from eviction.drains.send.requests import Client, run_all
 from informer.core.errors import ApiError, is_gone
 
 KUBECTL_RETRY_SECONDS: Final = 5.0
+"""The interval at which `kubectl drain` retries a rejected eviction."""
+
+_NOW: Final = 0.0
+"""The time that is passed to `NodeState`. A dry run reads the node only once, so its clock stands still."""
 
 
 @define(eq=False)
 class DryRun:
-    """The dry run of all nodes of one call.
+    """The dry run of one `drain` call. Its nodes share the PDBs that it has read.
 
     Args:
         client: Sends the requests.
-        rules: Of the drain.
-        deadline: Of the call.
-        attempt: Runs a request before the deadline, and returns its error.
+        options: The options of the drain.
+        deadline: The deadline of the `drain` call.
+        attempt: Runs a function that sends requests within the deadline, and returns its error instead of raising it.
     """
 
     _client: Client
-    _rules: Rules
+    _options: DrainOptions
     _deadline: Deadline
     _attempt: Callable[[Callable[[], Awaitable[None]]], Coroutine[Any, Any, ApiError | None]]
-    _budgets: dict[str, list[KnownBudget] | None] = field(factory=dict)  # by namespace; None if they cannot be read
+    _budgets: dict[str, list[KnownBudget] | None] = field(factory=dict)  # by namespace; None if listing them failed
     _lock: asyncio.Lock = field(factory=asyncio.Lock)
 
     async def report(self, name: str) -> NodeProgress:
-        """Return what would be evicted from a node, and what is in the way."""
-        state, allowed = NodeState(name, self._rules), set[str]()
+        """Return which pods would be evicted from a node, and what would block its drain."""
+        state = NodeState(name, self._options)
+        accepted: set[str] = set()
         errors = [await self._attempt(partial(self._read, state))]
-        refused = [pod for pod in state.pending() if pod.state is State.WAITING]
+        rejected = [pod for pod in state.pending() if pod.state is State.WAITING]
         while True:
-            errors += await run_all(self._attempt(partial(self._ask, pod, allowed)) for pod in refused)
-            refused = [pod for pod in refused if pod.attempts.refusal is not None]
-            progress = state.progress(0)
-            refusals = [refusal for pod in refused if (refusal := pod.attempts.refusal)]
-            needs_person = progress.failed or bool(state.unreadable) or any(errors) or any(map(needs_human, refusals))
-            never_goes = [pod for pod in refused if await self._waits_in_vain(pod)]
-            time_left = (self._deadline.remaining() or 0) > KUBECTL_RETRY_SECONDS
-            if (
-                needs_person
-                or any(pod.waits_for for pod in never_goes)
-                or not (self._rules.strict and refused and time_left)
-            ):
+            errors += await run_all(self._attempt(partial(self._try_eviction, pod, accepted)) for pod in rejected)
+            rejected = [pod for pod in rejected if pod.attempts.refusal is not None]
+            progress = report_pods(state, _NOW)
+            needs_person = progress.failed or any(errors) or _has_permanent_problem(state, rejected)
+            stuck = [pod for pod in rejected if await self._would_wait_forever(pod)]
+            if needs_person or not self._should_retry(rejected):
                 break
             await asyncio.sleep(KUBECTL_RETRY_SECONDS)
-        error = next(filter(None, errors), None)
-        would_time_out = bool(refused if self._rules.strict else never_goes) and not needs_person
+
+        would_time_out = not needs_person and bool(rejected if self._options.strict else stuck)
+        # While a pod needs consent, the ordinary report names only that pod. A dry run names every pod that blocks.
         reasons = {**progress.blocked, **{pod.ref.key: pod.reason for pod in state.pending()}}
         return evolve(
             progress,
             failed=needs_person or would_time_out,
             timed_out=would_time_out,
-            problem="" if error is None else NO_SUCH_NODE if is_gone(error, name) else str(error),
-            blocked={key: why for key, why in reasons.items() if key not in allowed},
-            evicted=tuple(sorted(allowed)),
+            problem=_describe_first_error(name, errors),
+            blocked={key: reason for key, reason in reasons.items() if key not in accepted},
+            evicted=tuple(sorted(accepted)),
             dry_run=True,
         )
 
+    def _should_retry(self, rejected: list[PodState]) -> bool:
+        """Return whether to try the rejected evictions again after a pause."""
+        if not self._options.strict or not rejected:
+            return False
+        if any(pod.budget_reason for pod in rejected):
+            return False  # a PDB is known to be stuck, so the result is already certain
+        # Without a deadline, do not retry at all, so that a dry run always ends.
+        return (self._deadline.remaining() or 0) > KUBECTL_RETRY_SECONDS
+
     async def _read(self, state: NodeState) -> None:
         node, server_time = await requests.read_node(self._client, state.name)
-        state.on_list(node, await requests.list_pods(self._client, state.name), 0, server_ahead=server_time)
+        listed = await requests.list_pods(self._client, state.name)
+        state.on_list(node, listed, _NOW, server_ahead_seconds=server_time - _NOW)
         if not node.spec.unschedulable:
             await requests.set_cordoned(self._client, state.name, cordoned=True, dry_run=True)
 
-    async def _ask(self, pod: PodState, allowed: set[str]) -> None:
+    async def _try_eviction(self, pod: PodState, accepted: set[str]) -> None:
+        """Dry-run a pod's eviction. Store a rejection in the pod's state, or else add the pod to `accepted`."""
         refusal = await requests.remove_pod(
-            self._client, pod.ref, self._rules.grace_period, delete=self._rules.disable_eviction, dry_run=True
+            self._client, pod.ref, self._options.grace_period, delete=self._options.disable_eviction, dry_run=True
         )
-        pod.attempts.refusal = refusal if refusal is not None and refusal.blocks else None
-        if pod.attempts.refusal is None:
-            allowed.add(pod.ref.key)
+        if refusal is not None and refusal.blocks:
+            pod.attempts.refusal = refusal
+        else:
+            pod.attempts.refusal = None
+            accepted.add(pod.ref.key)
 
-    async def _waits_in_vain(self, pod: PodState) -> bool:
-        """Return whether a budget refuses the pod that is not known to open by itself, and note why it does not."""
-        refusal, namespace = pod.attempts.refusal, pod.ref.namespace
-        if refusal is None or not pod.attempts.held_by_budget or needs_human(refusal):
+    async def _would_wait_forever(self, pod: PodState) -> bool:
+        """Return whether a PDB has rejected the pod and is stuck or cannot be read. Record why a stuck PDB is stuck."""
+        refusal = pod.attempts.refusal
+        if refusal is None or not pod.attempts.rejected_by_budget:
             return False
+        if needs_human(refusal):
+            return False  # several PDBs select the pod, which is reported as a failure and not as a timeout
+        budgets = await self._budgets_of(pod.ref.namespace)
+        if budgets is None:
+            # Assume the worst, unless the disruption controller has merely not processed the PDB yet.
+            return refusal.kind is not RefusalKind.BUDGET_NOT_OBSERVED
+        pod.budget_reason = next((known.stuck_reason for known in budgets if known.budget.selects(pod.ref)), "")
+        return bool(pod.budget_reason)
+
+    async def _budgets_of(self, namespace: str) -> list[KnownBudget] | None:
+        """Return the PDBs of a namespace, which are listed only once. Return None if that list failed."""
         async with self._lock:
             if namespace not in self._budgets:
                 self._budgets[namespace] = None
-                await self._attempt(partial(self._read_budgets, namespace))
-        if (budgets := self._budgets[namespace]) is None:
-            return refusal.kind is not RefusalKind.BUDGET_NOT_OBSERVED
-        pod.waits_for = next((known.trouble for known in budgets if known.budget.selects(pod.ref)), "")
-        return bool(pod.waits_for)
+                await self._attempt(partial(self._list_budgets, namespace))
+        return self._budgets[namespace]
 
-    async def _read_budgets(self, namespace: str) -> None:
-        for resource in BUDGETS:
+    async def _list_budgets(self, namespace: str) -> None:
+        for resource in BUDGET_VERSIONS:
+            objects = requests.list_objects(self._client, resource, namespace=namespace)
             try:
-                found = [
-                    one.to_dict() async for one in requests.list_objects(self._client, resource, namespace=namespace)
-                ]
+                found = [obj.to_dict() async for obj in objects]
             except ApiError as error:
-                if error.status != 404:
-                    raise
-            else:
-                self._budgets[namespace] = [KnownBudget.read(raw, resource.api_version) for raw in found]
-                return
+                if error.status == 404:
+                    continue  # this API version is not served
+                raise
+            self._budgets[namespace] = [KnownBudget.read(raw, resource.api_version) for raw in found]
+            return
+
+
+def _has_permanent_problem(state: NodeState, rejected: list[PodState]) -> bool:
+    """Return whether a pod cannot be decoded, or was rejected for a reason that only a person can fix."""
+    if state.unreadable:
+        return True
+    return any(pod.attempts.refusal is not None and needs_human(pod.attempts.refusal) for pod in rejected)
+
+
+def _describe_first_error(node: str, errors: list[ApiError | None]) -> str:
+    for error in errors:
+        if error is not None:
+            return NO_SUCH_NODE if is_gone(error, node) else str(error)
+    return ""

@@ -1,10 +1,14 @@
-"""The fields of nodes and pods that a drain needs. They are Structs because an informer may hold one for each pod of the cluster."""
+"""The fields of nodes and pods that a drain needs.
+
+The classes are compact msgspec Structs, because a drain's informer may hold an instance for every pod in the
+cluster.
+"""
 
 from __future__ import annotations
 
 import re
 from datetime import datetime
-from typing import Final, TypedDict, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypedDict, TypeVar
 
 import msgspec
 from attrs import frozen
@@ -18,19 +22,31 @@ T = TypeVar("T")
 
 NODES: Final = Resource("", "v1", "nodes", kind="Node", namespaced=False)
 PODS: Final = Resource("", "v1", "pods", kind="Pod")
-BUDGETS: Final = [
-    Resource("policy", one, "poddisruptionbudgets", kind="PodDisruptionBudget") for one in ("v1", "v1beta1")
+BUDGET_VERSIONS: Final = [
+    Resource("policy", version, "poddisruptionbudgets", kind="PodDisruptionBudget") for version in ("v1", "v1beta1")
 ]
+"""PodDisruptionBudgets, in order of preference. Kubernetes serves policy/v1 from 1.21 on."""
 
-_CRITICAL: Final = ("system-cluster-critical", "system-node-critical")
+ClaimKey: TypeAlias = tuple[str, str]
+"""The namespace and name of a PersistentVolumeClaim."""
+
+_CRITICAL_PRIORITY_CLASSES: Final = ("system-cluster-critical", "system-node-critical")
 _CORDON_TAINT: Final = "node.kubernetes.io/unschedulable"
 _NODE_NAME: Final = re.compile(r"[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?")
 
 _Annotations = TypedDict("_Annotations", {"kubernetes.io/config.mirror": str}, total=False)
 
 
+class Workload(NamedTuple):
+    """The controller that recreates a pod, such as a Deployment. An unmanaged pod counts as its own workload."""
+
+    namespace: str
+    kind: str
+    name: str
+
+
 class _Fields(msgspec.Struct, rename="camel", frozen=True, gc=False):
-    pass
+    """The base of the classes below. Decoding skips every JSON field that a class does not declare."""
 
 
 class _Condition(_Fields, frozen=True):
@@ -44,10 +60,12 @@ class _Status(_Fields, frozen=True):
 
     @property
     def ready(self) -> str | None:
+        """The status of the Ready condition ("True", "False" or "Unknown"), or None if there is no such condition."""
         return next((one.status for one in self.conditions or () if one.type == "Ready"), None)
 
     @property
     def unschedulable(self) -> bool:
+        """Whether the scheduler has reported that it cannot place the pod."""
         return _Condition("PodScheduled", "False") in (self.conditions or ())
 
 
@@ -76,8 +94,15 @@ class _Toleration(_Fields, frozen=True):
     value: str = ""
     effect: str = ""
 
+    @property
+    def matches_cordon(self) -> bool:
+        """Whether this toleration matches the taint of a cordoned node. An empty key or effect matches any taint."""
+        if self.key not in ("", _CORDON_TAINT) or self.effect not in ("", "NoSchedule"):
+            return False
+        return self.operator == "Exists" or not self.value  # the taint has no value
 
-class _Claim(_Fields, frozen=True):
+
+class _ClaimReference(_Fields, frozen=True):
     claim_name: str = ""
 
 
@@ -85,7 +110,7 @@ class _Volume(_Fields, frozen=True):
     name: str = ""
     empty_dir: _Fields | None = None
     ephemeral: _Fields | None = None
-    persistent_volume_claim: _Claim | None = None
+    persistent_volume_claim: _ClaimReference | None = None
 
 
 class _PodSpec(_Fields, frozen=True):
@@ -97,15 +122,16 @@ class _PodSpec(_Fields, frozen=True):
 
 
 class Pod(_Fields, frozen=True):
-    """A pod, shaped like a client's model so that `pods_to_evict` reads it."""
+    """A pod. Its attributes are named like those of a client's `V1Pod`, so `eviction.decide.pods` can read it."""
 
     metadata: _PodMetadata
     spec: _PodSpec
     status: _Status = _Status()
 
     def ref(self) -> PodRef:
-        """Return the reference for an eviction."""
-        meta, ready = self.metadata, self.status.ready
+        """Return the `PodRef` that an eviction request and a PDB's selector need."""
+        meta = self.metadata
+        ready = self.status.ready
         return PodRef(
             name=meta.name,
             namespace=meta.namespace,
@@ -118,46 +144,46 @@ class Pod(_Fields, frozen=True):
 
     @property
     def key(self) -> str:
-        """`namespace/name`."""
+        """The pod's `namespace/name`."""
         return f"{self.metadata.namespace}/{self.metadata.name}"
 
     @property
-    def app(self) -> tuple[str, str, str]:
-        """Namespace, kind and name of what creates the pod again, or else of the pod. All revisions of a Deployment are one."""
+    def workload(self) -> Workload:
+        """The workload that the pod belongs to. Pods from all ReplicaSets of one Deployment have the same workload."""
         meta = self.metadata
-        owner = next((one for one in meta.owner_references or () if one.controller), _Owner("Pod", meta.name))
+        owner = next((owner for owner in meta.owner_references or () if owner.controller), None)
+        if owner is None:
+            return Workload(meta.namespace, "Pod", meta.name)
+        # A Deployment names each ReplicaSet after itself and the template hash, so its name is known without a request.
         revision = f"-{(meta.labels or {}).get('pod-template-hash')}"
         if owner.kind == "ReplicaSet" and owner.name.endswith(revision):
-            return meta.namespace, "Deployment", owner.name.removesuffix(revision)
-        return meta.namespace, owner.kind, owner.name
+            return Workload(meta.namespace, "Deployment", owner.name.removesuffix(revision))
+        return Workload(meta.namespace, owner.kind, owner.name)
 
     @property
     def is_alive(self) -> bool:
-        """True unless it is terminating or has finished."""
+        """Whether the pod is neither terminating nor finished."""
         return self.metadata.deletion_timestamp is None and self.status.phase not in FINISHED
 
     @property
-    def critical(self) -> bool:
-        """True if it has one of the two priority classes of the system."""
-        return self.spec.priority_class_name in _CRITICAL
+    def is_critical(self) -> bool:
+        """Whether the pod has one of the two built-in system priority classes."""
+        return self.spec.priority_class_name in _CRITICAL_PRIORITY_CLASSES
 
     @property
-    def claims(self) -> list[tuple[str, str]]:
-        """Namespace and name of its PersistentVolumeClaims."""
-        meta, volumes = self.metadata, self.spec.volumes or ()
-        names = [one.persistent_volume_claim.claim_name for one in volumes if one.persistent_volume_claim]
-        names += [f"{meta.name}-{one.name}" for one in volumes if one.ephemeral is not None]
+    def claims(self) -> list[ClaimKey]:
+        """The PersistentVolumeClaims that the pod uses."""
+        meta = self.metadata
+        volumes = self.spec.volumes or ()
+        names = [volume.persistent_volume_claim.claim_name for volume in volumes if volume.persistent_volume_claim]
+        # Kubernetes names the claim of a generic ephemeral volume after the pod and the volume.
+        names += [f"{meta.name}-{volume.name}" for volume in volumes if volume.ephemeral is not None]
         return [(meta.namespace, name) for name in names]
 
     @property
     def tolerates_cordon(self) -> bool:
-        """True if the scheduler may put it on a cordoned node."""
-        return any(
-            one.key in ("", _CORDON_TAINT)
-            and one.effect in ("", "NoSchedule")
-            and (one.operator == "Exists" or not one.value)
-            for one in self.spec.tolerations or ()
-        )
+        """Whether the scheduler may place the pod on a cordoned node."""
+        return any(toleration.matches_cordon for toleration in self.spec.tolerations or ())
 
 
 class _NodeMetadata(_Fields, frozen=True):
@@ -182,12 +208,16 @@ class Node(_Fields, frozen=True):
 
     @property
     def unreachable(self) -> bool:
-        """True if its kubelet has stopped reporting. One that reports "not ready" still ends its pods."""
+        """Whether the kubelet has stopped reporting. A kubelet that reports Ready=False can still terminate pods."""
         return self.status.ready == "Unknown"
 
     @classmethod
     def deleted(cls, name: str) -> Node:
-        """Return what stands for a node that was deleted: it gets no new pods, and no kubelet may end those it has."""
+        """Return a placeholder for a deleted node.
+
+        It counts as cordoned because it gets no new pods, and as unreachable because no kubelet may be left to
+        terminate its pods.
+        """
         status = _NodeStatus(conditions=(_Condition("Ready", "Unknown"),))
         return cls(_NodeMetadata(name, ""), _NodeSpec(unschedulable=True), status)
 
@@ -203,7 +233,11 @@ def decode_node(obj: KubeObject) -> Node:
 
 
 def require_node_name(name: object) -> str:
-    """Return the name, or refuse it. In a field selector a wrong one could select no pod, which reads as an empty node."""
+    """Return a valid node name unchanged, and raise TypeError or ValueError for anything else.
+
+    An invalid name in a field selector could match no pod at all, and the drain would mistake that for an empty
+    node.
+    """
     if not isinstance(name, str):
         raise TypeError(f"a node is given by its name, such as 'node-1', not as {type(name).__name__}")
     if not _NODE_NAME.fullmatch(name):
@@ -213,7 +247,13 @@ def require_node_name(name: object) -> str:
 
 @frozen
 class PodList:
-    """The pods of one node, and by key the problem of each that cannot be read."""
+    """The result of listing one node's pods.
+
+    Attributes:
+        pods: The pods that could be decoded.
+        unreadable: The decoding error of each other pod, by `namespace/name`.
+        resource_version: The resourceVersion of the list.
+    """
 
     pods: list[Pod]
     unreadable: dict[str, str]
@@ -221,7 +261,7 @@ class PodList:
 
 
 def last_state(change: Change[T]) -> T | None:
-    """Return the last readable state of the object that changed."""
+    """Return the last valid state of the object that an informer's change is about, or None if it never had one."""
     if isinstance(change, Added | Removed):
         return change.object
     return change.new if isinstance(change, Updated) else change.old

@@ -1,9 +1,10 @@
-"""The reports of a drain: about one node, about all of them, and the error that carries one."""
+"""The results of a drain: `NodeProgress` for one node, `DrainResult` for all nodes, and `DrainError` for a failure."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
+from functools import partial
 
 from attrs import asdict, evolve, field, frozen
 
@@ -14,29 +15,40 @@ from informer.core.errors import InformerError
 _log = logging.getLogger("eviction.drain")
 
 TERMINATING = "terminating"
+"""The word with which the reason of every terminating pod in `NodeProgress.blocked` begins."""
 NO_SUCH_NODE = "the node does not exist"
 
 
 @frozen
 class NodeProgress:
-    """The state of one node's drain. Pods are given as `namespace/name`.
+    """A snapshot of one node's drain. `Drainer.step` returns it, and `drain` passes it to `on_progress`.
+
+    Pods are named as `namespace/name`. `str()` returns a one-line summary that lists every pod and volume.
 
     Attributes:
-        node: Its name.
-        done: It is cordoned, and nothing more is waited for. Without `strict`, it may still have what `left`, `unconfirmed`,
-            `skipped` and `volumes` name. Never true in a dry run.
-        failed: Waiting does not help: time is up, or a person has to act.
-        problem: The trouble of the node as a whole, such as "time is up" or a failed request; empty if there is none.
-        blocked: The pods in the way, terminating ones included, each with the reason.
-        evicted: The pods that this drain has evicted; in a dry run, those that it would evict.
-        left: The pods that replace evicted ones and tolerate the cordon. They stay, since they would come back again.
-        unconfirmed: The pods of an unreachable node whose grace period is over. They may still be running.
-        dry_run: Nothing was changed.
-        requeue: When to call `Drainer.step` again, unless `wake` comes first. Not part of equality.
-        volumes: The volumes that are still attached once the pods are gone. If it is `done`, they are no longer waited for.
-        detaching: The pods are gone, and only volumes are waited for.
-        timed_out: It has failed because time is up; in a dry run, only because of pods that it would wait for in vain.
-        skipped: The terminating pods that `skip_wait_for_delete_timeout` gave up on. They may still be running.
+        node: The name of the node.
+        done: Whether the node is drained, which means that it is cordoned and that the drain waits for nothing more.
+            Unless the drain is `strict`, the node may still have the pods and volumes in `left`, `unconfirmed`,
+            `skipped` and `volumes`. Never true in a dry run.
+        failed: Whether further waiting cannot help, because the deadline has passed or a person has to act.
+        problem: A problem that affects the whole node, such as "time is up" or a failed request. Empty if there is
+            none.
+        blocked: The pods that keep the node from being drained, each with a human-readable reason. This includes
+            pods that have been evicted and are still terminating.
+        evicted: The pods that this drain has evicted. In a dry run, the pods that it would evict.
+        left: The pods that replaced an evicted pod and landed on this node because they tolerate the cordon. The
+            drain leaves them, because their own replacements could land here too.
+        unconfirmed: The terminating pods on an unreachable node whose grace period has ended. No kubelet has
+            confirmed that they stopped, so they may still be running.
+        dry_run: Whether this is the result of a dry run, which changes nothing.
+        requeue: When to call `Drainer.step` again, unless `wake` is called first. It is ignored in comparisons.
+        volumes: The volumes that are still attached although the pods are gone. If `done` is true, the drain has
+            stopped waiting for them.
+        detaching: Whether the pods are gone and the drain is only waiting for volumes to detach.
+        timed_out: Whether the node failed because the deadline passed. In a dry run, whether it failed only because
+            of pods for which a real drain would be expected to wait until its timeout. It is ignored in comparisons.
+        skipped: The terminating pods that the drain stopped waiting for because of `skip_wait_for_delete_timeout`.
+            They may still be running.
     """
 
     node: str
@@ -58,48 +70,72 @@ class NodeProgress:
         return asdict(self, recurse=False)
 
     def __setstate__(self, state: Mapping[str, object]) -> None:
-        later = {"volumes": (), "detaching": False, "timed_out": False, "skipped": ()}  # than the first pickles
-        for name, value in {**later, **state}.items():
+        # Pickles from earlier releases lack these attributes.
+        defaults = {"volumes": (), "detaching": False, "timed_out": False, "skipped": ()}
+        for name, value in {**defaults, **state}.items():
             object.__setattr__(self, name, value)
 
     @property
     def message(self) -> str:
-        """One line for a status condition, which stays the same while nothing changes. It shortens long lists; `str()` does not."""
+        """A one-line summary that is suitable for a status condition.
+
+        It stays the same as long as the state does not change. Unlike `str()`, it shortens each list to five names.
+        """
         return self._text(SHOWN_PODS)
 
     def __str__(self) -> str:
         return self._text(None)
 
     def _text(self, limit: int | None) -> str:
-        def listed(names: Collection[str], what: str, noun: str = "pod") -> str:
-            shown = sorted(names)[:limit]
-            more = f", and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
-            return f"{len(names)} {noun}{'s' * (len(names) > 1)} {what}: {', '.join(shown)}{more}" if names else ""
+        """Format the report. Each list of pods or volumes shows at most `limit` names."""
+        not_evicted: list[str] = []
+        terminating: list[str] = []
+        for pod, reason in self.blocked.items():
+            (terminating if reason.startswith(TERMINATING) else not_evicted).append(f"{pod} ({reason})")
 
-        def blocked(*, leaving: bool) -> list[str]:
-            return [f"{pod} ({why})" for pod, why in self.blocked.items() if why.startswith(TERMINATING) == leaving]
-
+        listed = partial(_format_list, limit=limit)
         parts = (
             "drained" if self.done else "",
             self.problem,
-            listed(self.evicted if self.dry_run else (), "would be evicted"),
-            listed(blocked(leaving=False), "not evicted"),
-            listed(blocked(leaving=True), "not gone yet"),
-            listed(self.left, "left, which came after the cordon and would come back"),
-            listed(self.unconfirmed, "unconfirmed, since the node is unreachable"),
-            listed(self.skipped, "skipped, still terminating long after the grace period"),
-            listed(self.volumes, "not detached yet" if self.detaching else "still attached", "volume"),
+            listed(self.evicted if self.dry_run else (), "pod", "would be evicted"),
+            listed(not_evicted, "pod", "not evicted"),
+            listed(terminating, "pod", "not gone yet"),
+            listed(self.left, "pod", "left, which came after the cordon and would come back"),
+            listed(self.unconfirmed, "pod", "unconfirmed, since the node is unreachable"),
+            listed(self.skipped, "pod", "skipped, still terminating long after the grace period"),
+            listed(self.volumes, "volume", "not detached yet" if self.detaching else "still attached"),
         )
-        return f"{self.node}: {'; '.join(filter(None, parts)) or 'no pod to evict'}"
+        return f"{self.node}: {_join(*parts) or 'no pod to evict'}"
+
+
+def _format_list(names: Collection[str], noun: str, predicate: str, *, limit: int | None) -> str:
+    """Return a phrase such as "7 pods not evicted: a, b, and 5 more", or an empty string if there are no names."""
+    if not names:
+        return ""
+    shown = sorted(names)[:limit]
+    plural = "s" if len(names) > 1 else ""
+    text = f"{len(names)} {noun}{plural} {predicate}: {', '.join(shown)}"
+    if len(shown) < len(names):
+        text += f", and {len(names) - len(shown)} more"
+    return text
+
+
+def _join(*parts: str) -> str:
+    return "; ".join(part for part in parts if part)
 
 
 def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeProgress:
-    """Return the last report of a node that has nothing more to wait for. What it leaves behind is a warning, or a failure."""
+    """Return the final report for a node that has nothing left to wait for.
+
+    If pods or volumes remain on the node, or its volumes could not be checked, log a warning. With `strict`, fail
+    the node instead.
+    """
     progress = evolve(progress, done=True, failed=False, detaching=False, requeue=Requeue.DONE)
-    if not (progress.unconfirmed or progress.skipped or progress.left or progress.volumes or progress.problem):
+    leftovers = (progress.unconfirmed, progress.skipped, progress.left, progress.volumes, progress.problem)
+    if not any(leftovers):
         return progress
     if strict:
-        problem = "; ".join(filter(None, ("not safe to switch off", progress.problem)))
+        problem = _join("not safe to switch off", progress.problem)
         return evolve(progress, done=False, failed=True, problem=problem)
     if warn:
         _log.warning("%s", progress.message)
@@ -107,26 +143,26 @@ def drained(progress: NodeProgress, *, strict: bool, warn: bool = True) -> NodeP
 
 
 def timed_out(progress: NodeProgress, *, strict: bool = False) -> NodeProgress:
-    """Return the report for a drain whose deadline found it in this state."""
+    """Return the final report for a node that was in this state when the deadline passed."""
     if progress.detaching and not strict:
-        return drained(progress, strict=False)
-    problem = "; ".join(filter(None, ("time is up", progress.problem)))
+        return drained(progress, strict=False)  # the pods are gone, and attached volumes only cause a warning
+    problem = _join("time is up", progress.problem)
     return evolve(progress, failed=True, timed_out=True, detaching=False, problem=problem, requeue=Requeue.DONE)
 
 
 @frozen
 class DrainResult:
-    """The result of `drain`. `str()` has one line for each node.
+    """The result of `drain`. `str()` returns one line for each node.
 
     Attributes:
-        nodes: The last state of each node, by name.
+        nodes: The final `NodeProgress` of each node by name, in the order in which the nodes were given.
     """
 
     nodes: Mapping[str, NodeProgress]
 
     @property
     def done(self) -> bool:
-        """True if every node is drained."""
+        """Whether every node was drained."""
         return all(node.done for node in self.nodes.values())
 
     def __str__(self) -> str:
@@ -134,10 +170,12 @@ class DrainResult:
 
 
 class DrainError(InformerError):
-    """Not every node was drained. The message names each node and pod in the way, and why. Nodes stay cordoned.
+    """Raised by `drain` if at least one node was not drained. The nodes remain cordoned.
+
+    The message names each node that failed and each pod that blocked it, with the reason.
 
     Attributes:
-        result: The state of all nodes, the drained ones included.
+        result: The final state of all nodes, including those that were drained.
     """
 
     def __init__(self, result: DrainResult) -> None:

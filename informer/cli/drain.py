@@ -17,7 +17,7 @@ from typing import Final
 
 from attrs import evolve
 
-from eviction.drains.decide.rules import node_names
+from eviction.drains.decide.options import node_names
 from eviction.drains.drain import drain
 from eviction.drains.objects import NODES, Node
 from eviction.drains.progress import NO_SUCH_NODE, DrainError, NodeProgress, timed_out

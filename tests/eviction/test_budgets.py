@@ -405,7 +405,7 @@ def test_nodes_that_left_do_not_pile_up(world: World) -> None:
         world.block(number)
         world.clock.advance(31)
     assert sum(len(waiters) for waiters in world.index._waiters.values()) <= 2
-    assert len(world.index._places) <= 2
+    assert len(world.index._budget_keys) <= 2
 
 
 def test_wake_may_call_back_and_news_may_come_from_threads(world: World) -> None:

@@ -1,1 +1,1 @@
-"""The parts of a drain that decide which pod goes when. They send nothing."""
+"""The parts of a drain that decide which pod is evicted when. They send no requests."""

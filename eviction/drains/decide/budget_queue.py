@@ -1,27 +1,37 @@
-"""Decide which pods may be asked to go now. `decide` is the only place that does, and it is a pure function.
+"""Choose which of the pods that wait for one PodDisruptionBudget (PDB) are evicted now. `decide` is a pure function.
 
-Nodes that share a budget take turns: the first gets all the headroom it needs, the second what is left, and so on. So the first
-machine is free early, and no two nodes ask the server for the same headroom.
+1. Sort the waiting nodes by rank, and skip those whose drain has stalled or was abandoned (`_active_entries`).
+2. If the PDB allows disruptions, subtract those that this drain has already used, and hand out the rest node by node
+   (`_allocate`). The first node gets all that it needs, the second node gets what is left, and so on. The first machine
+   is therefore free early, and two nodes never compete for the same disruption.
+3. If the PDB allows none, send only a probe: one eviction per throttle interval that is expected to be rejected
+   (`_choose_probes`). Probes keep the drain going if the cached status is wrong.
+4. Record when the decision can change just because time passes (`Decision.due`, `Decision.recheck_at`).
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from attrs import define, field
 
 from eviction.decide.budget import Budget
+from eviction.drains.decide.attempts import PATIENCE_SECONDS
 from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.pod_state import PATIENCE_SECONDS, PENDING, PodState, State
+from eviction.drains.decide.pod_state import PENDING, PodState, State
 from informer.core.timers import EARLY
 
 _RECHECK_SECONDS: Final = 1.0
+"""While a node waits behind another node, the queue is checked this often to see whether the other node has stalled."""
+
+_Candidate: TypeAlias = tuple[str, PodState]
+"""A pod, preceded by the name of its node."""
 
 
-class Claim(NamedTuple):
-    """The pods of one node that need a budget."""
+class QueueEntry(NamedTuple):
+    """A node in a PDB's queue, with those of its pods that the PDB protects."""
 
     node: NodeState
     pods: Sequence[PodState]
@@ -29,22 +39,24 @@ class Claim(NamedTuple):
 
 @define
 class BudgetQueue:
-    """The nodes that wait for one budget.
+    """The nodes that wait for one PDB.
 
     Attributes:
-        claims: By the name of the node.
-        probe_at: When to ask although the budget is closed; None if it was not found closed since the last eviction.
-        uncounted: Evicted pods that its status does not show yet, by name, and until when that is expected.
+        entries: The waiting nodes, by name.
+        probe_at: When to send the next probe. None if the PDB has not been found blocking since the last eviction or
+            probe.
+        uncounted: The names of evicted pods that the PDB's cached status does not include yet. Each is subtracted from
+            the allowed disruptions until the time that it maps to.
     """
 
-    claims: dict[str, Claim] = field(factory=dict)
+    entries: dict[str, QueueEntry] = field(factory=dict)
     probe_at: float | None = None
     uncounted: dict[str, float] = field(factory=dict)
 
     @property
     def first(self) -> NodeState:
-        """The node at its head."""
-        return min((claim.node for claim in self.claims.values()), key=lambda node: node.rank)
+        """The node at the head of the queue."""
+        return min((entry.node for entry in self.entries.values()), key=lambda node: node.rank)
 
 
 @define
@@ -52,78 +64,124 @@ class Decision:
     """The result of `decide`.
 
     Attributes:
-        ask: The pods to ask now, by node.
-        due: For a node, when it may have another pod to ask if nothing else happens.
-        recheck_at: When a node that waits for its turn may get it, because one before it is late.
+        evict: The pods to evict now, by node name.
+        due: When a node may have another pod to evict even if nothing else changes, by node name.
+        recheck_at: When to decide again because a node at the front of the queue may have stalled by then.
     """
 
-    ask: dict[str, list[PodState]] = field(factory=dict)
+    evict: dict[str, list[PodState]] = field(factory=dict)
     due: dict[str, float] = field(factory=dict)
     recheck_at: float = math.inf
 
+    def note_due(self, node: str, time: float) -> None:
+        """Record that a node may have a pod to evict at this time, unless an earlier time is already recorded."""
+        self.due[node] = min(time, self.due.get(node, math.inf))
 
-def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unread: float = math.inf) -> Decision:
-    """Decide for the pods of one budget, or for pods that need none.
+
+def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unlisted_rank: float = math.inf) -> Decision:
+    """Choose the pods of a queue to evict now.
 
     Args:
-        queue: The pods, with their last answers.
-        budget: Its status, as corrected by those answers.
-        now: The time.
-        unread: The rank of the first node whose pods are not known yet. It may need all the headroom.
+        queue: The waiting nodes and their pods.
+        budget: The PDB's status, adjusted by the responses to evictions. None for pods that wait for no PDB.
+        now: The current time.
+        unlisted_rank: The rank of the first node whose pods have not been listed yet. That node may need every allowed
+            disruption, so the nodes behind it get none.
     """
-    decision, probe_at = Decision(), queue.probe_at
-    present = (claim for claim in queue.claims.values() if claim.node.expected_by > now)  # not given up, not hanging
-    claims = sorted(present, key=lambda claim: claim.node.rank)
-    pods = [(claim.node.name, pod) for claim in claims for pod in claim.pods if pod.state in PENDING]
-    ready = [(node, pod) for node, pod in pods if not pod.in_flight and pod.retry_at <= now + EARLY]
-    in_flight = sum(pod.in_flight for _, pod in pods)
-    later = [(node, pod.retry_at) for node, pod in pods if pod.retry_at > now + EARLY]
+    decision = Decision()
+    entries = _active_entries(queue, now)
+    ready: list[_Candidate] = []
+    in_flight = 0
+    for node, pods in entries:
+        for pod in pods:
+            if pod.state not in PENDING:
+                continue
+            if pod.in_flight:
+                in_flight += 1
+            if pod.retry_at > now + EARLY:
+                decision.note_due(node.name, pod.retry_at)
+            elif not pod.in_flight:
+                ready.append((node.name, pod))
 
     if budget is None:
         chosen = ready
-    elif room := budget.headroom or (budget.headroom is None and probe_at is None):  # an unknown one is tried
-        room -= in_flight + sum(until > now for until in queue.uncounted.values())
-        chosen = _in_turn([claim for claim in claims if claim.node.rank < unread], ready, room, now)
+    elif allowed := _allowed_disruptions(queue, budget):
+        uncounted = sum(until > now for until in queue.uncounted.values())
+        eligible = [entry for entry in entries if entry.node.rank < unlisted_rank]
+        chosen = _allocate(eligible, ready, allowed - in_flight - uncounted, now)
         if len(chosen) < len(ready):
             decision.recheck_at = now + _RECHECK_SECONDS
     else:
-        # A request can be a signal, such as for KubeVirt to migrate a machine. Nothing else would open this budget.
-        chosen = [(node, pod) for node, pod in ready if budget.needs_all and pod.attempts.answered_at == -math.inf]
-        if ready and not chosen and not in_flight and probe_at is not None:
-            node, pod = min(ready, key=lambda entry: entry[1].attempts.answered_at)
-            if probe_at <= now + EARLY:
-                chosen = [(node, pod)]
-            else:
-                later.append((node, probe_at))
+        probe_at = None if in_flight else queue.probe_at  # a request that is in flight already serves as the probe
+        chosen = _choose_probes(budget, ready, probe_at, now, decision)
 
-    for node, pod in chosen:
-        decision.ask.setdefault(node, []).append(pod)
-    for node, time in later:
-        decision.due[node] = min(time, decision.due.get(node, math.inf))
+    for name, pod in chosen:
+        decision.evict.setdefault(name, []).append(pod)
     return decision
 
 
-def _in_turn(
-    claims: Sequence[Claim], ready: list[tuple[str, PodState]], room: int, now: float
-) -> list[tuple[str, PodState]]:
-    """Hand out headroom node by node, keeping a share for each pod of an earlier node that will be asked again soon."""
-    chosen: list[tuple[str, PodState]] = []
-    pausing: list[PodState] = []
-    can_go = {pod for _, pod in ready}
-    for node, pods in claims:
-        if len(chosen) >= room:
+def _active_entries(queue: BudgetQueue, now: float) -> list[QueueEntry]:
+    """Return the queue in order of rank, without the nodes whose next step or response is overdue."""
+    active = [entry for entry in queue.entries.values() if entry.node.overdue_at > now]
+    return sorted(active, key=lambda entry: entry.node.rank)
+
+
+def _allowed_disruptions(queue: BudgetQueue, budget: Budget) -> int:
+    """Return how many evictions the PDB is assumed to allow."""
+    if budget.headroom is not None:
+        return budget.headroom
+    # The status is stale or malformed. Try one eviction, unless the PDB has just been found blocking.
+    return 1 if queue.probe_at is None else 0
+
+
+def _allocate(entries: Sequence[QueueEntry], ready: list[_Candidate], available: int, now: float) -> list[_Candidate]:
+    """Hand out the available disruptions node by node.
+
+    A pod that is backing off after an error cannot be evicted now. A disruption is nevertheless reserved for it, so
+    that one failed request does not let a later node overtake its node.
+    """
+    chosen: list[_Candidate] = []
+    backing_off: list[PodState] = []
+    ready_pods = {pod for _, pod in ready}
+    for node, pods in entries:
+        if len(chosen) >= available:
             break
         for pod in pods:
-            if pod in can_go and len(chosen) + sum(_keeps_turn(one, pod, now) for one in pausing) < room:
+            if pod not in ready_pods:
+                continue
+            reserved = sum(_keeps_reservation(earlier, pod, now) for earlier in backing_off)
+            if len(chosen) + reserved < available:
                 chosen.append((node.name, pod))
-        pausing += [pod for pod in pods if pod.state in PENDING and not pod.in_flight and pod not in can_go]
+        backing_off += [pod for pod in pods if pod.state in PENDING and not pod.in_flight and pod not in ready_pods]
     return chosen
 
 
-def _keeps_turn(earlier: PodState, later: PodState, now: float) -> bool:
-    if earlier.needs_human or earlier.state is State.SPARED:
-        return False
-    # If both fail, the trouble may be the server's. Once that is over, the earlier pod must be the first to find out.
-    first, second = earlier.attempts, later.attempts
-    both_fail = second.failing_since < math.inf and first.failed_at <= second.failed_at
-    return now < first.failing_since + PATIENCE_SECONDS or both_fail
+def _keeps_reservation(earlier: PodState, later: PodState, now: float) -> bool:
+    """Return whether a pod that is backing off keeps a disruption reserved against a pod on a later node."""
+    if earlier.needs_human or earlier.state is State.KEPT_READY:
+        return False  # it will not use the disruption soon
+    if now < earlier.attempts.failing_since + PATIENCE_SECONDS:
+        return True  # its requests are not failing, or have only just begun to fail
+    # If the later pod's requests fail too, the API server is probably at fault. The later pod then waits until the
+    # earlier pod has retried, so that the earlier pod is the first to succeed when the outage ends.
+    return later.attempts.is_failing and earlier.attempts.failed_at <= later.attempts.failed_at
+
+
+def _choose_probes(
+    budget: Budget, ready: list[_Candidate], probe_at: float | None, now: float, decision: Decision
+) -> list[_Candidate]:
+    """Choose the pods to evict although the PDB allows no disruption, or note in `decision` when one is due."""
+    if budget.needs_all:
+        # Waiting never unblocks this PDB, but the request itself may: KubeVirt's webhook reacts to an eviction by
+        # migrating the virtual machine. So every pod gets one request at once.
+        untried = [(node, pod) for node, pod in ready if pod.attempts.evaluated_at == -math.inf]
+        if untried:
+            return untried
+    if not ready or probe_at is None:
+        return []
+    # Rotate through the pods, so that a webhook eventually sees a request for each of them.
+    node, pod = min(ready, key=lambda candidate: candidate[1].attempts.evaluated_at)
+    if probe_at <= now + EARLY:
+        return [(node, pod)]
+    decision.note_due(node, probe_at)
+    return []

@@ -1,10 +1,20 @@
-"""The pods of one node as a drain sees them: which must go, which are going, which stay. Sends nothing and has no clock."""
+"""Track the pods of one node during its drain. This module sends no requests, and the caller supplies the time.
+
+Three sources of information are merged:
+
+1. A consistent list replaces everything that is known about the node's pods (`on_list`).
+2. Watch events that are newer than the list keep it current (`on_event`). Events that arrive while a list request is in
+   flight are buffered and applied on top of its result (`listing`).
+3. Eviction requests and their responses advance a pod before the watch shows any effect (`on_attempt`, `on_response`).
+
+Each of them turns what it has learned into an `Event` for the pod's state machine, mostly through `_classify`.
+"""
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
@@ -12,278 +22,312 @@ from attrs import define, field
 
 from eviction.decide.pods import FINISHED
 from eviction.decide.refusal import Refusal
-from eviction.drains.decide.comebacks import Comebacks
-from eviction.drains.decide.pod_state import LEAVING, PENDING, Event, Order, PodState, State
-from eviction.drains.decide.replicas import Replicas
-from eviction.drains.decide.rules import Rules
-from eviction.drains.objects import Node, Pod, PodList
-from eviction.drains.progress import NodeProgress
+from eviction.drains.decide.options import DrainOptions
+from eviction.drains.decide.pod_state import LEAVING, PENDING, Event, PodState, State
+from eviction.drains.decide.replicas import ReplicaTracker
+from eviction.drains.decide.returning_pods import ReturningPods
+from eviction.drains.objects import ClaimKey, Node, Pod, PodList, Workload
 from informer.core.timers import EARLY
 
-_MAX_RETURNS: Final = 3
-_RETURNS: Final = (
+_MAX_RECREATIONS: Final = 3
+"""The drain gives up on a workload whose pod has been recreated on the node after this many consecutive evictions."""
+_RECREATED_OBJECTION: Final = (
     "comes back after each eviction despite the cordon: remove spec.nodeName from its controller's template"
 )
-_GOES_LAST: Final = "goes last, when the other pods are gone"
-_REMOVAL_SECONDS: Final = 5.0
-"""After its grace period, a pod still has to be killed, removed, and seen to be gone."""
-_STALLED_SECONDS: Final = 600.0
-"""Without a deadline, critical pods go when no other has for so long: the others may be waiting for just that."""
 
 
 @define(eq=False)
 class NodeState:
-    """The last list of a node's pods, kept current by watch events and by the answers to evictions.
+    """The pods of one node, as its drain knows them.
 
     Attributes:
-        name: Of the node.
-        rules: Of the drain.
-        rank: At a budget, nodes take turns in this order.
-        began: When its drain began.
-        comebacks: Shared by all nodes.
-        replicas: Shared by all nodes.
-        ends_at: Its deadline.
-        expected_by: Without a step or an answer by then, the node is passed over.
-        node: As it was read before the last list.
-        unreadable: The problem of each pod that cannot be read, by key.
-        staying_claims: The PersistentVolumeClaims of the listed pods that are not waited for.
-        going_claims: Those of all pods that have had to go.
+        name: The name of the node.
+        options: The options of the drain.
+        rank: The node's position in the queue of every PDB. A lower rank goes first.
+        began_at: When the node's drain began.
+        returning_pods: Recognizes replacements that tolerate the cordon. All nodes of a `Drainer` share it.
+        replicas: Tracks workloads for `keep_one_ready`. All nodes of a `Drainer` share it.
+        deadline_at: When the node's drain times out.
+        overdue_at: If the node has had neither a step nor a response by this time, PDB queues skip it.
+        node: The Node object as it was read before the last list. None until then.
+        unreadable: The decoding error of each pod that could not be decoded, by `namespace/name`.
+        staying_claims: The PersistentVolumeClaims of the listed pods that remain on the node.
+        leaving_claims: The PersistentVolumeClaims of all pods that this drain has ever had to remove.
+        evicted: The `namespace/name` of each pod whose eviction was accepted, by UID.
+        last_evicted_at: When the last eviction was accepted.
     """
 
     name: str
-    rules: Rules
+    options: DrainOptions
     rank: int = 0
-    began: float = 0.0
-    comebacks: Comebacks = field(factory=Comebacks)
-    replicas: Replicas = field(factory=Replicas)
-    ends_at: float = math.inf
-    expected_by: float = math.inf
+    began_at: float = 0.0
+    returning_pods: ReturningPods = field(factory=ReturningPods)
+    replicas: ReplicaTracker = field(factory=ReplicaTracker)
+    deadline_at: float = math.inf
+    overdue_at: float = math.inf
     node: Node | None = None
     unreadable: Mapping[str, str] = field(factory=dict)
-    staying_claims: frozenset[tuple[str, str]] = frozenset()
-    going_claims: set[tuple[str, str]] = field(factory=set)
-    _pods: dict[str, PodState] = field(factory=dict)  # by uid
-    _evicted: dict[str, str] = field(factory=dict)  # keys by uid
-    _evicted_at: float = -math.inf
-    _returns: Counter[object] = field(factory=Counter)  # evictions in a row that an app has answered with a pod here
-    _returned: dict[str, int] = field(factory=dict)  # that count when a pod came, by uid
+    staying_claims: frozenset[ClaimKey] = frozenset()
+    leaving_claims: set[ClaimKey] = field(factory=set)
+    evicted: dict[str, str] = field(factory=dict)
+    last_evicted_at: float = -math.inf
+    _pods: dict[str, PodState] = field(factory=dict)  # by UID
+    # A pod template that sets spec.nodeName bypasses the scheduler, so its pod is recreated here despite the cordon.
+    # These two fields detect that loop. The first counts the consecutive evictions of each workload on this node. The
+    # second stores, by UID, the value that this count had when a new pod of the workload appeared.
+    _eviction_streaks: Counter[Workload] = field(factory=Counter)
+    _streak_at_arrival: dict[str, int] = field(factory=dict)
     _listed_version: str = ""
-    _server_ahead: float = 0.0  # the server's clock minus ours
-    _held_events: list[tuple[Pod, float, bool]] | None = None
+    _server_ahead_seconds: float = 0.0  # the API server's wall clock minus the event loop's clock
+    _buffered_events: list[tuple[Pod, float, bool]] | None = None
 
-    # ------------------------------------------------------------------ what happens
+    # ------------------------------------------------------------------ queries
 
-    @contextmanager
-    def listing(self) -> Iterator[None]:
-        """Hold back events while a list is under way, and apply them on top of it."""
-        events = self._held_events = []
-        try:
-            yield
-        finally:
-            self._held_events = None
-            for pod, now, gone in events:
-                self.on_event(pod, now, gone=gone)
-
-    def on_list(self, node: Node, listed: PodList, now: float, *, server_ahead: float) -> None:
-        """Replace the pods by a list that was made after `node` was read."""
-        uids = {pod.metadata.uid for pod in listed.pods}
-        readable_now = (pod.metadata.uid for pod in listed.pods if pod.key in self.unreadable)
-        self.comebacks.on_list(self.name, uids, now, old=readable_now)
-        self._listed_version, self.unreadable = listed.resource_version, listed.unreadable
-        self.node, self._server_ahead = node, server_ahead
-        for uid in self._pods.keys() - uids:
-            self._drop(uid, now)
-        for pod in listed.pods:
-            self._update(pod, now)
-        for known in self._pods.values():
-            if not known.ref.terminating and known.retry_at <= now:
-                known.move(Event.NO_EFFECT, now)
-        self._find_comebacks(now)
-        going = {uid for uid, pod in self._pods.items() if not (pod.state is State.STAYING or self._skipped(pod, now))}
-        staying = (pod for pod in listed.pods if pod.metadata.uid not in going and pod.status.phase not in FINISHED)
-        self.staying_claims = frozenset(claim for pod in staying for claim in pod.claims)
-
-    def on_event(self, pod: Pod, now: float, *, gone: bool) -> bool:
-        """Apply a watch event, unless the list is newer. Returns whether it concerns the drain."""
-        if self._held_events is not None:
-            self._held_events.append((pod, now, gone))
-            return False
-        uid, version, listed = pod.metadata.uid, pod.metadata.resource_version, self._listed_version
-        was_known = uid in self._pods
-        if gone:
-            self._drop(uid, now)
-        elif self.node is None or (version.isdecimal() and listed.isdecimal() and int(version) <= int(listed)):
-            return False
-        else:
-            self.comebacks.on_event(self.name, uid, now)
-            self._update(pod, now)
-        self._find_comebacks(now)
-        return was_known or uid in self._pods
-
-    def on_attempt(self, pod: PodState, now: float) -> None:
-        """Note that an eviction is sent. Its effects may arrive before the answer: other labels, or a replacement."""
-        pod.move(Event.SENT, now)
-        pod.attempts.sent_at, pod.attempts.kind = now, None
-        self.comebacks.on_attempt(pod)
-        self._returns[pod.app] = self._returned.get(pod.ref.uid, 0) + 1
-
-    def on_answer(self, pod: PodState, refusal: Refusal | None, now: float) -> None:
-        """Apply the answer to an eviction."""
-        if refusal is None:
-            self._evicted[pod.ref.uid], self._evicted_at = pod.ref.key, now
-            self.replicas.on_evicted(now)
-        if refusal is None or not refusal.blocks:
-            pod.attempts.clear()
-            self._end_request(pod, Event.ACCEPTED, now)
-        else:
-            pod.attempts.on_refusal(refusal, now)
-            self._end_request(pod, Event.REFUSED, now)
-
-    def on_no_answer(self, pod: PodState, now: float) -> None:
-        """Note that an eviction was not sent, or was cancelled."""
-        if pod.in_flight:
-            self._end_request(pod, Event.NOT_SENT if pod.state is State.QUEUED else Event.REFUSED, now)
-
-    def close(self, now: float) -> None:
-        """Note that its drain is over."""
-        self.replicas.forget(self._pods.values(), now)
-
-    def _end_request(self, pod: PodState, event: Event, now: float) -> None:
-        """Move a pod on, and then by what was seen of it meanwhile."""
-        pod.move(event, now)
-        if pod.ref.uid in self._pods:
-            self._judge(pod, now)
-        else:
-            pod.move(Event.DROPPED, now)
-        self._find_comebacks(now)
-
-    def _drop(self, uid: str, now: float) -> None:
-        self._returned.pop(uid, None)
-        if (known := self._pods.pop(uid, None)) is not None:
-            known.move(Event.DROPPED, now)
-
-    def _update(self, pod: Pod, now: float) -> None:
-        meta = pod.metadata
-        known = self._pods.get(meta.uid)
-        # From the first request on, a pod is followed by its uid, whatever becomes of its labels.
-        followed = known is not None and (known.attempts.any or known.state in LEAVING)
-        if not followed and not self.rules.concerns(pod):
-            self._drop(meta.uid, now)
-            return
-        if known is None:
-            known = self._add(pod, now)
-        if pod.status.phase in FINISHED and known.ref.phase not in FINISHED and known.state in PENDING:
-            known.attempts.clear()  # no budget protects it any more, and no webhook has a reason to
-            known.retry_at = now
-        known.pod, known.ref = pod, pod.ref()
-        if not followed:
-            known.order = self.rules.order(pod)
-        if meta.deletion_timestamp is not None:
-            # The timestamp is the end of the grace period, rounded down. Whatever the clocks say, it had begun by now.
-            known.grace_ends = min(known.grace_ends, meta.deletion_timestamp.timestamp() + 1 - self._server_ahead)
-            if meta.deletion_grace_period_seconds is not None:
-                known.grace_ends = min(known.grace_ends, now + meta.deletion_grace_period_seconds)
-        self._judge(known, now)
-
-    def _add(self, pod: Pod, now: float) -> PodState:
-        known = self._pods[pod.metadata.uid] = PodState(pod, pod.ref(), pod.app, since=now, retry_at=now)
-        if self.rules.keep_one_ready:
-            self.replicas.add(known)
-        self.going_claims.update(pod.claims)
-        if self._returns[pod.app] and self.comebacks.arrived_at(known) == now:
-            # It may be a replacement, which a watch can show before it shows the eviction's effect.
-            self._returned[pod.metadata.uid], known.retry_at = self._returns[pod.app], now + 1
-        return known
-
-    def _judge(self, known: PodState, now: float) -> None:
-        """Move a pod by what it looks like."""
-        if known.ref.terminating:
-            still_to_ask = known.state in PENDING and self.rules.shortens(known.pod) and not self._skipped(known, now)
-            if still_to_ask:
-                known.earlier_grace_seconds = known.pod.metadata.deletion_grace_period_seconds
-            known.move(Event.NO_OBJECTION if still_to_ask else Event.DELETION_SEEN, now)
-        # A webhook that takes an eviction over may orphan the pod. Behind a budget's refusal, a person has done it.
-        elif not known.attempts.may_take_effect or known.state is State.NEEDS_CONSENT:
-            keeps_returning = self._returned.get(known.ref.uid, 0) >= _MAX_RETURNS
-            known.objection = _RETURNS if keeps_returning else self.rules.objection(known.pod)
-            known.move(Event.OBJECTION if known.objection else Event.NO_OBJECTION, now)
-
-    def _find_comebacks(self, now: float) -> None:
-        for pod in self.pending():
-            if self.comebacks.may_stay(pod):
-                pod.move(Event.CAME_BACK, now)
-
-    # ------------------------------------------------------------------ what follows
+    @property
+    def pods(self) -> Collection[PodState]:
+        """The pods on the node that the drain selects, in any state."""
+        return self._pods.values()
 
     @property
     def unreachable(self) -> bool:
-        """See `Node`."""
+        """Whether the node's kubelet had stopped reporting when the node was last read."""
         return self.node is not None and self.node.unreachable
 
     @property
-    def has_asked(self) -> bool:
-        """True once an eviction was sent."""
-        return bool(self._returns)
+    def has_sent_eviction(self) -> bool:
+        """Whether at least one eviction request was sent for a pod on this node."""
+        return bool(self._eviction_streaks)
+
+    @property
+    def halftime(self) -> float:
+        """The time halfway between the start of the drain and its deadline. Infinity if there is no deadline."""
+        return (self.began_at + self.deadline_at) / 2
 
     def pending(self) -> list[PodState]:
         """Return the pods that still have to be evicted."""
         return [pod for pod in self._pods.values() if pod.state in PENDING]
 
     def leaving(self, now: float) -> list[PodState]:
-        """Return the terminating pods that are waited for."""
-        return [pod for pod in self._pods.values() if pod.state in LEAVING and now + EARLY < self.waited_until(pod)]
+        """Return the evicted or terminating pods that the drain is still waiting for."""
+        return [pod for pod in self._pods.values() if pod.state in LEAVING and now + EARLY < self.wait_ends_at(pod)]
 
-    def waited_until(self, pod: PodState) -> float:
-        """Return when a terminating pod is no longer waited for."""
-        return pod.grace_ends + (0 if self.unreachable else self.rules.skip_after)
+    def wait_ends_at(self, pod: PodState) -> float:
+        """Return when the drain stops waiting for a terminating pod. The result can be infinity."""
+        if self.unreachable:
+            return pod.grace_ends_at  # no kubelet will confirm that the pod has stopped (cluster-api#1870)
+        return pod.grace_ends_at + self.options.skip_after_seconds
 
-    def _skipped(self, pod: PodState, now: float) -> bool:
-        return pod.grace_ends + self.rules.skip_after <= now + EARLY
+    def _is_skipped(self, pod: PodState, now: float) -> bool:
+        """Return whether `skip_wait_for_delete_timeout` has expired for a terminating pod."""
+        return pod.grace_ends_at + self.options.skip_after_seconds <= now + EARLY
 
-    def askable(self, now: float) -> list[PodState]:
-        """Return the pending pods, without those that have to let others go first."""
-        pending = self.pending()
-        if all(pod.order is Order.ORDINARY for pod in pending):
-            return pending
-        others = [pod for pod in pending + self.leaving(now) if pod.order is Order.ORDINARY]
-        moving = any(pod.state in LEAVING or pod.goes_by_itself(now) for pod in others)
-        waits = {
-            Order.ORDINARY: False,
-            Order.CRITICAL: moving and now + EARLY < self.critical_until(now),
-            Order.LAST: bool(others or self.unreadable),
-        }
-        return [pod for pod in pending if not waits[pod.order]]
+    # ------------------------------------------------------------------ lists and watch events
 
-    def critical_until(self, now: float) -> float:
-        """Return when critical pods go at the latest."""
-        if self.ends_at < math.inf:
-            return (self.began + self.ends_at) / 2
-        graces = (pod.grace_ends for pod in self.leaving(now) if pod.grace_ends < math.inf)
-        return max([max(self.began, self._evicted_at) + _STALLED_SECONDS, *graces])
+    @contextmanager
+    def listing(self) -> Iterator[None]:
+        """Buffer watch events while a list request is in flight, and then apply them on top of the list."""
+        events = self._buffered_events = []
+        try:
+            yield
+        finally:
+            self._buffered_events = None
+            for pod, now, deleted in events:
+                self.on_event(pod, now, deleted=deleted)
 
-    def last_call(self, pod: PodState) -> float:
-        """Return when a pod has to be evicted, so that it and those that go after it can end before the deadline."""
-        after = (one for one in self.pending() if pod.order is Order.ORDINARY and one.order is not Order.ORDINARY)
-        grace = self.rules.grace(pod.pod) + max((self.rules.grace(one.pod) for one in after), default=0)
-        if self.replicas.others_left_on_time(pod, _REMOVAL_SECONDS):
-            return self.ends_at - grace - _REMOVAL_SECONDS
-        # Pods often outlast their grace period, for example while volumes are unmounted.
-        return self.ends_at - grace - max(grace, _REMOVAL_SECONDS)
+    def on_list(self, node: Node, listed: PodList, now: float, *, server_ahead_seconds: float) -> None:
+        """Replace the known pods with a list that was requested after `node` had been read."""
+        uids = {pod.metadata.uid for pod in listed.pods}
+        # A pod that could not be decoded in the previous list was already on the node, although its UID is new to us.
+        repaired = (pod.metadata.uid for pod in listed.pods if pod.key in self.unreadable)
+        self.returning_pods.on_list(self.name, uids, now, not_new=repaired)
+        self.node = node
+        self.unreadable = listed.unreadable
+        self._listed_version = listed.resource_version
+        self._server_ahead_seconds = server_ahead_seconds
 
-    def progress(self, now: float) -> NodeProgress:
-        """Report the pods. It is never `done`: that takes a fresh list, which is the caller's to know."""
-        pending, leaving, pods = self.pending(), self.leaving(now), self._pods.values()
-        objected = [pod for pod in pending if pod.state is State.NEEDS_CONSENT]
-        in_the_way, held_back = objected or pending + leaving, set(pending) - set(self.askable(now))
-        given_up = tuple(sorted(pod.ref.key for pod in {pod for pod in pods if pod.state in LEAVING} - set(leaving)))
-        return NodeProgress(
-            self.name,
-            failed=any(pod.needs_human for pod in pending)
-            or (bool(self.unreadable) and held_back.issuperset(in_the_way)),
-            blocked={pod.ref.key: _GOES_LAST if pod in held_back and not objected else pod.reason for pod in in_the_way}
-            | {key: f"cannot be read: {problem}" for key, problem in self.unreadable.items()},
-            evicted=tuple(self._evicted.values()),
-            left=tuple(sorted(pod.ref.key for pod in pods if pod.state is State.STAYING)),
-            unconfirmed=given_up if self.unreachable else (),
-            skipped=() if self.unreachable else given_up,
-        )
+        for uid in self._pods.keys() - uids:
+            self._drop(uid, now)
+        for pod in listed.pods:
+            self._update(pod, now)
+        for known in self._pods.values():
+            # A webhook can accept an eviction and never delete the pod. Such a pod has to be evicted again.
+            if not known.ref.terminating and known.retry_at <= now:
+                known.move(Event.NO_EFFECT, now)
+        self._find_returned_pods(now)
+
+        staying = (pod for pod in listed.pods if self._keeps_its_volumes(pod, now))
+        self.staying_claims = frozenset(claim for pod in staying for claim in pod.claims)
+
+    def _keeps_its_volumes(self, pod: Pod, now: float) -> bool:
+        """Return whether a listed pod stays on the node, so that the drain must not wait for its volumes to detach."""
+        if pod.status.phase in FINISHED:
+            return False  # Kubernetes detaches the volumes of a finished pod, even though the pod object remains
+        known = self._pods.get(pod.metadata.uid)
+        if known is None:
+            return True  # the drain ignores this pod, for example because it belongs to a DaemonSet
+        return known.state is State.RETURNED or self._is_skipped(known, now)
+
+    def on_event(self, pod: Pod, now: float, *, deleted: bool) -> bool:
+        """Apply a watch event, unless the last list already includes it. Return whether the drain needs a step."""
+        if self._buffered_events is not None:
+            self._buffered_events.append((pod, now, deleted))
+            return False
+        uid = pod.metadata.uid
+        was_known = uid in self._pods
+        if deleted:
+            self._drop(uid, now)  # a UID is never reused, so a deletion cannot be out of date
+        elif self._is_covered_by_list(pod):
+            return False
+        else:
+            self.returning_pods.on_event(self.name, uid, now)
+            self._update(pod, now)
+        self._find_returned_pods(now)
+        return was_known or uid in self._pods
+
+    def _is_covered_by_list(self, pod: Pod) -> bool:
+        """Return whether the last list, or a list that is about to be requested, is at least as new as this pod."""
+        if self.node is None:
+            return True
+        version = pod.metadata.resource_version
+        if not (version.isdecimal() and self._listed_version.isdecimal()):
+            return False  # these resource versions cannot be compared, so trust the event
+        return int(version) <= int(self._listed_version)
+
+    # ------------------------------------------------------------------ eviction requests
+
+    def on_attempt(self, pod: PodState, now: float) -> None:
+        """Record that an eviction request is being sent.
+
+        This cannot wait for the response, because a watch can show the request's effects first, such as a replacement
+        pod.
+        """
+        pod.move(Event.SENT, now)
+        pod.attempts.sent_at = now
+        pod.attempts.last_kind = None
+        self.returning_pods.on_attempt(pod)
+        self._eviction_streaks[pod.workload] = self._streak_at_arrival.get(pod.ref.uid, 0) + 1
+
+    def on_response(self, pod: PodState, refusal: Refusal | None, now: float) -> None:
+        """Apply the response to an eviction request. `refusal` is None if the eviction was accepted."""
+        if refusal is not None and refusal.blocks:
+            pod.attempts.on_refusal(refusal, now)
+            self._end_request(pod, Event.REFUSED, now)
+            return
+        if refusal is None:  # otherwise the pod was already gone, and this drain does not claim to have evicted it
+            self.evicted[pod.ref.uid] = pod.ref.key
+            self.last_evicted_at = now
+            self.replicas.on_evicted(now)
+        pod.attempts.clear_refusal()
+        self._end_request(pod, Event.ACCEPTED, now)
+
+    def on_no_response(self, pod: PodState, now: float) -> None:
+        """Return a pod to WAITING if its eviction request was never sent or was cancelled. Ignore any other pod."""
+        if pod.state is State.QUEUED:
+            self._end_request(pod, Event.NOT_SENT, now)
+        elif pod.state is State.EVICTING:
+            self._end_request(pod, Event.REFUSED, now)
+
+    def close(self, now: float) -> None:
+        """Release what the shared `ReplicaTracker` holds for this node, because the node's drain has ended."""
+        self.replicas.forget(self._pods.values(), now)
+
+    def _end_request(self, pod: PodState, event: Event, now: float) -> None:
+        """Apply the outcome of a request, and then whatever the watch showed about the pod while it was in flight."""
+        pod.move(event, now)
+        if pod.ref.uid in self._pods:
+            self._classify(pod, now)
+        else:
+            pod.move(Event.DROPPED, now)
+        self._find_returned_pods(now)
+
+    # ------------------------------------------------------------------ one pod
+
+    def _update(self, pod: Pod, now: float) -> None:
+        """Apply a new version of a pod from a list or a watch event."""
+        known = self._pods.get(pod.metadata.uid)
+        # Once a pod's removal has begun, the drain waits for it by UID, even if a webhook removes the labels that
+        # selected it.
+        removal_has_begun = known is not None and (known.attempts.any_sent or known.state in LEAVING)
+        if not removal_has_begun and not self.options.must_leave(pod):
+            self._drop(pod.metadata.uid, now)
+            return
+        if known is None:
+            known = self._add(pod, now)
+
+        has_just_finished = pod.status.phase in FINISHED and known.ref.phase not in FINISHED
+        if has_just_finished and known.state in PENDING:
+            # PDBs do not protect a finished pod, so retry at once. KubeVirt's pods finish when their migration is
+            # complete.
+            known.attempts.clear_refusal()
+            known.retry_at = now
+
+        known.pod = pod
+        known.ref = pod.ref()
+        if not removal_has_begun:
+            known.order = self.options.order(pod)
+        known.grace_ends_at = min(known.grace_ends_at, self._grace_ends_at(pod, now))
+        self._classify(known, now)
+
+    def _grace_ends_at(self, pod: Pod, now: float) -> float:
+        """Return when a pod's grace period ends at the latest, or infinity if the pod is not terminating."""
+        meta = pod.metadata
+        if meta.deletion_timestamp is None:
+            return math.inf
+        # The deletion timestamp is the end of the grace period on the API server's clock, rounded down to a second.
+        ends_at = meta.deletion_timestamp.timestamp() + 1 - self._server_ahead_seconds
+        if meta.deletion_grace_period_seconds is None:
+            return ends_at
+        # The grace period has already begun, which gives an upper bound that does not depend on the server's clock.
+        return min(ends_at, now + meta.deletion_grace_period_seconds)
+
+    def _add(self, pod: Pod, now: float) -> PodState:
+        known = PodState(pod, pod.ref(), pod.workload, state_since=now, retry_at=now)
+        self._pods[pod.metadata.uid] = known
+        if self.options.keep_one_ready:
+            self.replicas.add(known)
+        self.leaving_claims.update(pod.claims)
+
+        streak = self._eviction_streaks[pod.workload]
+        if streak and self.returning_pods.arrived_at(known) == now:
+            self._streak_at_arrival[pod.metadata.uid] = streak
+            # This may be a replacement that is allowed to stay. A watch can show it before it shows that the evicted
+            # pod is terminating, so give that event a second to arrive before evicting the new pod.
+            known.retry_at = now + 1
+        return known
+
+    def _drop(self, uid: str, now: float) -> None:
+        self._streak_at_arrival.pop(uid, None)
+        known = self._pods.pop(uid, None)
+        if known is not None:
+            known.move(Event.DROPPED, now)
+
+    def _classify(self, known: PodState, now: float) -> None:
+        """Work out from a pod's last observed version whether it is terminating, needs consent or can be evicted."""
+        if known.ref.terminating:
+            self._classify_terminating(known, now)
+            return
+        # A webhook that handles the eviction itself can remove the pod's owner reference, and that must not make the
+        # pod require `force`. After a rejection by a PDB, however, such a change was made by someone else and does
+        # count.
+        if known.attempts.may_take_effect and known.state is not State.NEEDS_CONSENT:
+            return
+        if self._streak_at_arrival.get(known.ref.uid, 0) >= _MAX_RECREATIONS:
+            known.objection = _RECREATED_OBJECTION
+        else:
+            known.objection = self.options.objection(known.pod)
+        known.move(Event.OBJECTION if known.objection else Event.NO_OBJECTION, now)
+
+    def _classify_terminating(self, known: PodState, now: float) -> None:
+        has_longer_grace = known.state in PENDING and self.options.shortens_grace(known.pod)
+        if has_longer_grace and not self._is_skipped(known, now):
+            # Evict the pod again with the drain's shorter grace period, as kubectl does. That needs no consent, because
+            # the pod is being deleted anyway.
+            known.earlier_grace_seconds = known.pod.metadata.deletion_grace_period_seconds
+            known.move(Event.NO_OBJECTION, now)
+        else:
+            known.move(Event.DELETION_SEEN, now)
+
+    def _find_returned_pods(self, now: float) -> None:
+        for pod in self.pending():
+            if self.returning_pods.may_stay(pod):
+                pod.move(Event.CAME_BACK, now)

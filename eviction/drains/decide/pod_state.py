@@ -1,263 +1,240 @@
-"""One pod in a drain: its state, the table of what moves it, and the answers to its evictions. Sends nothing and has no clock."""
+"""The state machine of one pod during a drain.
+
+An ordinary pod goes through WAITING, QUEUED, EVICTING, ACCEPTED, TERMINATING and GONE. A rejected eviction returns it
+to WAITING. `MOVES` lists every transition, and `PodState.move` is the only code that changes a pod's state.
+"""
 
 from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Mapping, Set
+from typing import Final, NamedTuple
 
 from attrs import define, field
 
-from eviction.decide.backoff import MAX_REFUSALS
 from eviction.decide.budget import MIN_GAP
 from eviction.decide.pods import PodRef
-from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal, unready_hint
-from eviction.drains.objects import Pod
+from eviction.decide.refusal import RefusalKind, describe_refusal, unready_hint
+from eviction.drains.decide.attempts import PATIENCE_SECONDS, Attempts
+from eviction.drains.objects import Pod, Workload
 from eviction.drains.progress import TERMINATING
 
-PATIENCE_SECONDS: Final = 5.0
-"""A pod keeps its turn, and so does a node, for so long while its requests fail or get no answer."""
 
-_STRIKES: Final = {RefusalKind.INVALID: 1, RefusalKind.FORBIDDEN: MAX_REFUSALS, RefusalKind.SEVERAL_BUDGETS: 6}
-"""Refusals in a row, a second apart, after which a person is needed. Rook swaps budgets, so that a pod has two for a moment."""
-
-
-class State(enum.Enum):
-    """Where a pod is on its way off the node."""
+class State(enum.IntEnum):  # an IntEnum hashes in C, and every decision tests many states for set membership
+    """How far a pod has got on its way off the node."""
 
     WAITING = enum.auto()
-    """It has to be asked to go."""
+    """The pod has to be evicted, and no request is in flight."""
     NEEDS_CONSENT = enum.auto()
-    """A person has to decide, since an eviction would lose something or not help."""
+    """The pod is not evicted until a person acts, for example by passing `force=True` for an unmanaged pod."""
     QUEUED = enum.auto()
-    """It has its turn, and waits for a free connection."""
-    SPARED = enum.auto()
-    """It had its turn, but is the last ready pod of its app."""
-    ASKING = enum.auto()
-    """Its eviction is under way. Only the answer moves it on, since that also settles its budget's headroom."""
+    """The pod was chosen for eviction, and waits until the concurrency limits allow its request."""
+    KEPT_READY = enum.auto()
+    """The pod was chosen for eviction, but `keep_one_ready` holds it back as the last ready pod of its workload."""
+    EVICTING = enum.auto()
+    """The eviction request is in flight.
+
+    Watch events do not end this state, because only the response tells whether the request used up a disruption that
+    the PDB allowed.
+    """
     ACCEPTED = enum.auto()
-    """Its eviction was accepted, and has not shown an effect yet."""
+    """The API server accepted the eviction, but no list or watch has shown a deletion timestamp yet."""
     TERMINATING = enum.auto()
-    """It is being deleted."""
-    STAYING = enum.auto()
-    """It replaces a pod that this drain has evicted, and tolerates the cordon: it would come back for ever."""
+    """The pod has a deletion timestamp."""
+    RETURNED = enum.auto()
+    """The pod replaces an evicted pod and tolerates the cordon. It stays, or it would return forever."""
     GONE = enum.auto()
-    """It does not exist any more, or is no longer selected."""
+    """The pod no longer exists, or the drain no longer selects it."""
 
 
 class Event(enum.Enum):
-    """Something that happened to a pod. See `MOVES`."""
+    """Something that happened to a pod, and may change its `State`."""
 
     OBJECTION = enum.auto()
+    """The drain's options do not permit evicting the pod."""
     NO_OBJECTION = enum.auto()
+    """The drain's options permit evicting the pod."""
     CHOSEN = enum.auto()
+    """The scheduler chose the pod for eviction."""
     NOT_SENT = enum.auto()
+    """The pod was chosen, but the step was cancelled or the API server had asked all clients to pause."""
     LAST_READY = enum.auto()
+    """The pod was found to be the last ready pod of its workload."""
     SENT = enum.auto()
+    """The eviction request was sent."""
     REFUSED = enum.auto()
+    """The eviction request was rejected, failed or was cancelled."""
     ACCEPTED = enum.auto()
+    """The eviction request succeeded, or its response said that the pod no longer exists."""
     NO_EFFECT = enum.auto()
+    """A list shows the pod without a deletion timestamp, long after its eviction was accepted."""
     DELETION_SEEN = enum.auto()
+    """A list or watch shows the pod with a deletion timestamp."""
     CAME_BACK = enum.auto()
+    """The pod was recognized as the replacement of an evicted pod that tolerates the cordon."""
     DROPPED = enum.auto()
+    """The pod was deleted, or the drain no longer selects it."""
 
 
-PENDING: Final = frozenset({State.WAITING, State.NEEDS_CONSENT, State.QUEUED, State.SPARED, State.ASKING})
+PENDING: Final = frozenset({State.WAITING, State.NEEDS_CONSENT, State.QUEUED, State.KEPT_READY, State.EVICTING})
+"""The states of a pod that still has to be evicted."""
 LEAVING: Final = frozenset({State.ACCEPTED, State.TERMINATING})
-_UNSENT: Final = PENDING - {State.ASKING}
+"""The states of a pod that needs no further eviction, but still exists."""
+_IN_FLIGHT: Final = frozenset({State.QUEUED, State.EVICTING})
+_UNSENT: Final = PENDING - {State.EVICTING}
 
-MOVES: Final[Mapping[Event, tuple[frozenset[State] | set[State], State]]] = {
-    Event.OBJECTION: (_UNSENT, State.NEEDS_CONSENT),
-    Event.NO_OBJECTION: ({State.NEEDS_CONSENT}, State.WAITING),
-    Event.CHOSEN: ({State.WAITING, State.SPARED}, State.QUEUED),
-    Event.NOT_SENT: ({State.QUEUED}, State.WAITING),
-    Event.LAST_READY: ({State.QUEUED}, State.SPARED),
-    Event.SENT: ({State.QUEUED}, State.ASKING),
-    Event.REFUSED: ({State.ASKING}, State.WAITING),
-    Event.ACCEPTED: ({State.ASKING}, State.ACCEPTED),
-    Event.NO_EFFECT: (LEAVING, State.WAITING),
-    Event.DELETION_SEEN: (_UNSENT | {State.ACCEPTED}, State.TERMINATING),
-    Event.CAME_BACK: (_UNSENT, State.STAYING),
-    Event.DROPPED: (_UNSENT | LEAVING | {State.STAYING}, State.GONE),
+
+class Move(NamedTuple):
+    """A transition of the state machine."""
+
+    sources: Set[State]
+    target: State
+
+
+MOVES: Final[Mapping[Event, Move]] = {
+    Event.OBJECTION: Move(_UNSENT, State.NEEDS_CONSENT),
+    Event.NO_OBJECTION: Move({State.NEEDS_CONSENT}, State.WAITING),
+    Event.CHOSEN: Move({State.WAITING, State.KEPT_READY}, State.QUEUED),
+    Event.NOT_SENT: Move({State.QUEUED}, State.WAITING),
+    Event.LAST_READY: Move({State.QUEUED}, State.KEPT_READY),
+    Event.SENT: Move({State.QUEUED}, State.EVICTING),
+    Event.REFUSED: Move({State.EVICTING}, State.WAITING),
+    Event.ACCEPTED: Move({State.EVICTING}, State.ACCEPTED),
+    Event.NO_EFFECT: Move(LEAVING, State.WAITING),
+    Event.DELETION_SEEN: Move(_UNSENT | {State.ACCEPTED}, State.TERMINATING),
+    Event.CAME_BACK: Move(_UNSENT, State.RETURNED),
+    Event.DROPPED: Move(_UNSENT | LEAVING | {State.RETURNED}, State.GONE),
 }
-"""For each event, the states that it ends and the one that follows. In any other state it changes nothing."""
+"""The transition that each event causes. An event is ignored if the pod is not in one of its source states."""
 
 
 class Order(enum.Enum):
-    """When a pod goes, beside the others of its node."""
+    """When a pod is evicted, relative to the other pods on its node. `ordering.py` applies this."""
 
     ORDINARY = enum.auto()
+    """The pod does not wait for other pods."""
     CRITICAL = enum.auto()
-    """After the ordinary pods that are about to go."""
+    """The pod has a system priority class. It waits for a limited time while ordinary pods are making progress."""
     LAST = enum.auto()
-    """After all ordinary pods."""
-
-
-@define
-class Attempts:
-    """The evictions that were sent for one pod. Times are on the drain's clock.
-
-    Attributes:
-        sent_at: When the last one was sent.
-        kind: How that one was refused; None if it was not.
-        refusal: The refusal to report.
-        answered_at: When a webhook or a budget last had its say.
-        failing_since: The first of the failures in a row that say nothing about the pod.
-        failed_at: The last of them.
-        strikes: Refusals in a row of a kind that needs a person if it lasts.
-    """
-
-    sent_at: float = -math.inf
-    kind: RefusalKind | None = None
-    refusal: Refusal | None = None
-    answered_at: float = -math.inf
-    failing_since: float = math.inf
-    failed_at: float = -math.inf
-    strikes: int = 0
-
-    @property
-    def any(self) -> bool:
-        """True once one was sent."""
-        return self.sent_at > -math.inf
-
-    @property
-    def may_take_effect(self) -> bool:
-        """True unless a budget has refused the last one. A webhook that refuses may yet delete the pod itself."""
-        return self.any and self.kind not in BUDGET_KINDS
-
-    @property
-    def held_by_webhook(self) -> bool:
-        """True if a webhook refused last. The pod then waits for that, and not for its turn at a budget."""
-        return self.refusal is not None and self.refusal.kind is RefusalKind.WEBHOOK_WAIT
-
-    @property
-    def held_by_budget(self) -> bool:
-        """True if a budget refused last."""
-        return self.refusal is not None and self.refusal.kind in BUDGET_KINDS
-
-    @property
-    def needs_human(self) -> bool:
-        """True if more of them do not help."""
-        return self.refusal is not None and self.strikes >= _STRIKES.get(self.refusal.kind, math.inf)
-
-    def on_refusal(self, refusal: Refusal, now: float) -> None:
-        """Note the refusal of the last one."""
-        self.kind, same = refusal.kind, self.refusal is not None and self.refusal.kind is refusal.kind
-        self.strikes = (self.strikes + 1 if same else 1) if refusal.kind in _STRIKES else 0
-        if not (same and refusal.kind is RefusalKind.TRANSIENT):  # their texts differ in ports and times
-            self.refusal = refusal
-        if refusal.kind not in UNANSWERED and refusal.kind is not RefusalKind.FORBIDDEN:
-            self.answered_at = now
-        if (self.held_by_budget and not self.strikes) or self.held_by_webhook:
-            self.failing_since = math.inf
-        else:
-            self.failing_since, self.failed_at = min(self.failing_since, now), now
-
-    def clear(self) -> None:
-        """Drop the refusal, since its reason is gone."""
-        self.refusal, self.strikes = None, 0
+    """The `last` selector matches the pod. It waits until all ordinary pods are gone."""
 
 
 @define(eq=False)
 class PodState:
-    """One pod of a node. Times are on the drain's clock.
+    """Everything that a drain knows about one pod.
 
     Attributes:
-        pod: As it was last seen.
-        ref: The same, for an eviction.
-        app: See `Pod`. It is kept, since a webhook may orphan the pod.
-        state: Only `move` changes it.
-        since: When it entered that state.
-        order: When it goes, beside the others.
-        retry_at: It is not asked to go before this time.
-        grace_ends: When its grace period is over.
-        earlier_grace_seconds: The longer grace period with which it was already terminating when the drain evicted it.
-        budgets: The budgets whose headroom it needs, by name, each with the reason why waiting does not open it, if any.
-        objection: What a person has to consent to.
-        waits_for: Why its budget does not let it go; empty if that is not known.
-        attempts: Its evictions.
+        pod: The pod as it was last seen.
+        ref: The same pod, in the form that an eviction request and a PDB's selector need.
+        workload: The pod's workload when the drain first saw it. A webhook may remove the owner reference later.
+        state: The current state. Only `move` changes it.
+        state_since: When the pod entered that state.
+        order: When the pod is evicted, relative to the other pods on its node.
+        retry_at: The earliest time for the next eviction request.
+        grace_ends_at: When the termination grace period ends. Infinity until the pod is seen terminating.
+        earlier_grace_seconds: The grace period with which the pod was already terminating, if that is longer than the
+            drain's `grace_period`.
+        budgets: The names of the PDBs that must allow the eviction, each with its `KnownBudget.stuck_reason`.
+        objection: Why the pod is in the state NEEDS_CONSENT.
+        budget_reason: Why the pod's PDB blocks the eviction, according to the PDB's status. Empty if that is unknown.
+        attempts: The eviction requests that were sent for the pod.
     """
 
     pod: Pod
     ref: PodRef
-    app: tuple[str, str, str]
+    workload: Workload
     state: State = State.WAITING
-    since: float = -math.inf
+    state_since: float = -math.inf
     order: Order = Order.ORDINARY
     retry_at: float = -math.inf
-    grace_ends: float = math.inf
+    grace_ends_at: float = math.inf
     earlier_grace_seconds: int | None = None
     budgets: Mapping[str, str] = field(factory=dict)
     objection: str = ""
-    waits_for: str = ""
+    budget_reason: str = ""
     attempts: Attempts = field(factory=Attempts)
 
     def move(self, event: Event, now: float) -> None:
-        """Apply an event by the table."""
-        ends, follows = MOVES[event]
-        if self.state in ends and self.state is not follows:
-            self.state, self.since = follows, now
+        """Apply the transition that `MOVES` lists for an event."""
+        sources, target = MOVES[event]
+        if self.state in sources and self.state is not target:
+            self.state = target
+            self.state_since = now
+
+    def set_budgets(self, budgets: Mapping[str, str]) -> None:
+        """Record the PDBs that must allow the pod's eviction now."""
+        if budgets.keys() != self.budgets.keys():
+            self.budget_reason = ""
+            if self.attempts.rejected_by_budget:
+                # The rejection came from PDBs that no longer apply, so the pod can be retried early.
+                self.attempts.clear_refusal()
+                self.retry_at = min(self.retry_at, self.attempts.evaluated_at + MIN_GAP)
+        self.budgets = budgets
 
     @property
     def node(self) -> str:
-        """The name of its node."""
+        """The name of the pod's node."""
         return self.pod.spec.node_name
 
     @property
     def in_flight(self) -> bool:
-        """True if an eviction is under way, or about to be sent."""
-        return self.state in (State.QUEUED, State.ASKING)
+        """Whether an eviction request is in flight or about to be sent."""
+        return self.state in _IN_FLIGHT
 
     @property
     def needs_human(self) -> bool:
-        """True if waiting does not get it evicted."""
+        """Whether the pod cannot be evicted until a person acts."""
         return self.state is State.NEEDS_CONSENT or self.attempts.needs_human
 
-    def goes_by_itself(self, now: float) -> bool:
-        """Return whether it is known that time alone gets this pending pod evicted."""
-        refusal = self.attempts.refusal
-        if self.needs_human or self.attempts.held_by_webhook or any(self.budgets.values()):
+    def only_needs_time(self, now: float) -> bool:
+        """Return whether this pending pod is known to become evictable without help from a person or program."""
+        attempts = self.attempts
+        if self.needs_human or attempts.rejected_by_webhook:
             return False
-        if refusal is None or refusal.kind is RefusalKind.OVERLOADED:
+        if any(self.budgets.values()):
+            return False  # one of its PDBs is stuck
+        if attempts.refusal is None or attempts.refusal.kind is RefusalKind.OVERLOADED:
             return True
-        if self.attempts.failing_since < math.inf:
-            return now < self.attempts.failing_since + PATIENCE_SECONDS
-        return bool(self.budgets)  # one that may not be read may never open
+        if attempts.is_failing:
+            return now < attempts.failing_since + PATIENCE_SECONDS
+        # A PDB rejected the eviction. If the drain may not read PDBs, it cannot rule out that this PDB is stuck.
+        return bool(self.budgets)
 
     @property
     def reason(self) -> str:
-        """Why it is still there."""
-        refusal, finalizers = self.attempts.refusal, self.pod.metadata.finalizers
+        """Why the pod is still on the node, as `NodeProgress.blocked` reports it."""
         if self.state in LEAVING:
-            text = f"{TERMINATING}, with finalizers {' '.join(finalizers)}" if finalizers else TERMINATING
-            if self.earlier_grace_seconds is not None:
-                text += (
-                    f"; its deletion had already begun with a grace period of {self.earlier_grace_seconds} s,"
-                    " which the kubelet does not shorten: see kubernetes#83916"
-                )
-            return text
+            return self._terminating_reason()
         if self.state is State.NEEDS_CONSENT:
             return self.objection
-        if self.state is State.SPARED:
-            return f"the last ready pod of {self.app[1]} {self.app[2]}: waits for a replacement of the others"
-        if refusal is None:
-            unanswered = self.attempts.any and self.attempts.kind is None
-            if self.waits_for:
-                return self.waits_for + unready_hint(self.ref)
-            return "asked, and may be on its way out" if unanswered else "not tried yet"
-        if self.waits_for and self.attempts.held_by_budget and not self.attempts.strikes:
-            return self.waits_for + unready_hint(self.ref)
-        has_cause = refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED)
-        return (
-            describe_refusal(refusal) + (f": {refusal.message}" if has_cause else "") + unready_hint(self.ref, refusal)
-        )
+        if self.state is State.KEPT_READY:
+            workload = f"{self.workload.kind} {self.workload.name}"
+            return f"the last ready pod of {workload}: waits for a replacement of the others"
+        return self._not_evicted_reason()
 
-    def on_budgets(self, budgets: Mapping[str, str]) -> None:
-        """Note the budgets that it needs now. A refusal by other ones no longer counts."""
-        if budgets.keys() != self.budgets.keys():
-            self.waits_for = ""
-            if self.attempts.held_by_budget:
-                self.attempts.clear()
-                self.retry_at = min(self.retry_at, self.attempts.answered_at + MIN_GAP)
-        self.budgets = budgets
+    def _terminating_reason(self) -> str:
+        text = TERMINATING
+        if finalizers := self.pod.metadata.finalizers:
+            text += f", with finalizers {' '.join(finalizers)}"
+        if self.earlier_grace_seconds is not None:
+            text += (
+                f"; its deletion had already begun with a grace period of {self.earlier_grace_seconds} s,"
+                " which the kubelet does not shorten: see kubernetes#83916"
+            )
+        return text
+
+    def _not_evicted_reason(self) -> str:
+        attempts = self.attempts
+        refusal = attempts.refusal
+        # The PDB's status explains more than the API server's rejection does, such as how to fix a stuck PDB.
+        if self.budget_reason and (refusal is None or attempts.waits_for_budget):
+            return self.budget_reason + unready_hint(self.ref)
+        if refusal is None:
+            has_no_response = attempts.any_sent and attempts.last_kind is None
+            return "asked, and may be on its way out" if has_no_response else "not tried yet"
+
+        text = describe_refusal(refusal)
+        if refusal.kind in (RefusalKind.TRANSIENT, RefusalKind.BUDGET_SYNC_FAILED):
+            text += f": {refusal.message}"  # for these kinds, only the server's message names the cause
+        return text + unready_hint(self.ref, refusal)

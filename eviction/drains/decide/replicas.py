@@ -1,7 +1,14 @@
-"""Keep one pod of each app ready while its replicas leave several nodes at once.
+"""Implement `keep_one_ready`: keep one pod of each workload ready while several of its nodes are drained at once.
 
-kubectl drains one node after the other, which gives a replacement time to start. Here all nodes go side by side, and only an
-app's last ready pod waits. That costs one more round of terminations, however many nodes there are.
+kubectl drains one node after another, which gives a replacement pod time to start. This library drains nodes
+concurrently, so a workload without a PDB could lose all of its replicas at the same moment. Just before it evicts a
+pod, the `Evictor` therefore does the following:
+
+1. Check whether the pod is the last ready replica, after replicas on other nodes were evicted (`is_last_ready`).
+2. List the pods that could be the replacements of those replicas (`replacement_selector`).
+3. Hold the pod back until a replacement is ready, or until no replacement can be expected any more (`hold_until`).
+
+This adds at most one round of terminations to the drain, regardless of the number of nodes.
 """
 
 from __future__ import annotations
@@ -14,106 +21,146 @@ from attrs import define, field
 
 from eviction.decide.pods import FINISHED
 from eviction.drains.decide.pod_state import LEAVING, PodState, State
-from eviction.drains.objects import Pod
+from eviction.drains.objects import Pod, Workload
 
-CREATED_SECONDS: Final = 2.0
-"""By so long after a pod is gone, a controller that is not busy has made its replacement."""
-_SECONDS_PER_POD: Final = 0.1
-"""A controller's time for each replacement: by default it sends 20 requests a second."""
-_START_SECONDS: Final = 60.0
-_EFFECT_SECONDS: Final = 30.0
+REPLACEMENT_CREATED_SECONDS: Final = 2.0
+"""An idle workload controller is assumed to create a replacement within this time after a pod has been deleted."""
+_CONTROLLER_SECONDS_PER_POD: Final = 0.1
+"""The time that a workload controller needs per replacement, given its default limit of 20 requests a second."""
+_STARTUP_SECONDS: Final = 60.0
+"""How long the last ready pod waits for a replacement that exists but is not ready yet."""
+_ASSUMED_GRACE_SECONDS: Final = 30.0
+"""The grace period that is assumed for an evicted pod until its deletion timestamp has been seen."""
 _REMEMBER_SECONDS: Final = 600.0
-_PER_REVISION: Final = ("pod-template-hash", "controller-revision-hash")
-_GOING: Final = LEAVING | {State.ASKING, State.GONE}
+"""How long an evicted replica is remembered after it should have disappeared."""
+_REVISION_LABELS: Final = ("pod-template-hash", "controller-revision-hash")
+_EVICTED_STATES: Final = LEAVING | {State.EVICTING, State.GONE}
 
 
 @define(eq=False)
-class Replicas:
-    """The pods on all nodes of a `Drainer`, by app, and those that have left lately."""
+class ReplicaTracker:
+    """Groups the pods on all nodes of a `Drainer` by workload, including the pods that were evicted recently."""
 
-    _apps: dict[tuple[str, str, str], dict[str, PodState]] = field(factory=dict)
+    _workloads: dict[Workload, dict[str, PodState]] = field(factory=dict)  # the inner key is the pod's UID
     _swept_at: float = -math.inf
-    _busy_until: float = -math.inf  # the controllers, with the replacements of all evictions so far
+    _controllers_busy_until: float = -math.inf
 
     def add(self, pod: PodState) -> None:
-        """Follow a pod."""
-        self._apps.setdefault(pod.app, {})[pod.ref.uid] = pod
+        """Start tracking a pod."""
+        self._workloads.setdefault(pod.workload, {})[pod.ref.uid] = pod
 
     def on_evicted(self, now: float) -> None:
-        """Note that a controller has one more pod to replace."""
-        self._busy_until = max(self._busy_until, now) + _SECONDS_PER_POD
+        """Extend the estimate of when the workload controllers will have replaced all pods that were evicted so far."""
+        self._controllers_busy_until = max(self._controllers_busy_until, now) + _CONTROLLER_SECONDS_PER_POD
 
     def forget(self, pods: Iterable[PodState], now: float) -> None:
-        """Stop following these pods, unless they are going, and all that went long ago."""
+        """Stop tracking the pods of a node whose drain has ended.
+
+        Evicted pods are remembered for a while, because a replica on another node may still wait for their
+        replacements.
+        """
         for pod in pods:
-            if not _is_going(pod):
-                self._apps.get(pod.app, {}).pop(pod.ref.uid, None)
+            if not _is_leaving_or_gone(pod):
+                self._workloads.get(pod.workload, {}).pop(pod.ref.uid, None)
         if self._swept_at + _REMEMBER_SECONDS < now:
-            everyone = [pod for known in self._apps.values() for pod in known.values()]
-            self._apps, self._swept_at = {}, now
-            for pod in everyone:
-                if not _is_going(pod) or now < _gone_by(pod, now) + _REMEMBER_SECONDS:
-                    self.add(pod)
+            self._sweep(now)
+
+    def _sweep(self, now: float) -> None:
+        """Drop the pods that were evicted long ago, and the workloads that have no pods left."""
+        pods = [pod for replicas in self._workloads.values() for pod in replicas.values()]
+        self._workloads = {}
+        self._swept_at = now
+        for pod in pods:
+            if not _is_leaving_or_gone(pod) or now < _gone_by(pod, now) + _REMEMBER_SECONDS:
+                self.add(pod)
 
     @property
-    def spared(self) -> int:
-        """The number of pods that wait for a replacement."""
-        return sum(pod.state is State.SPARED for known in self._apps.values() for pod in known.values())
+    def held_back(self) -> int:
+        """The number of pods that are currently waiting for a replacement."""
+        return sum(pod.state is State.KEPT_READY for replicas in self._workloads.values() for pod in replicas.values())
 
-    def is_last(self, pod: PodState) -> bool:
-        """Return whether it is the last ready pod of its app on these nodes, and replicas have left another one."""
+    def is_last_ready(self, pod: PodState) -> bool:
+        """Return whether a pod is its workload's last ready pod on the drained nodes.
+
+        That is never the case if all replicas are on one node. They are then evicted together, as kubectl would do.
+        """
         if not (pod.ref.ready and pod.pod.is_alive):
             return False
-        others = (one for one in self._apps.get(pod.app, {}).values() if one is not pod)
-        return not any(one.ref.ready and not _is_going(one) for one in others) and bool(self._left_elsewhere(pod))
+        for other in self._workloads.get(pod.workload, {}).values():
+            if other is not pod and other.ref.ready and not _is_leaving_or_gone(other):
+                return False
+        return bool(self._evicted_elsewhere(pod))
 
-    def selector(self, pod: PodState) -> str:
-        """Return a label selector that the replacements of a pod's app are likely to match."""
+    def replacement_selector(self, pod: PodState) -> str:
+        """Return a label selector that the replacements in a pod's workload are likely to match.
+
+        The drain may not be allowed to read the workload's own selector, so it uses the labels that the replicas share.
+        """
         labels = set((pod.ref.labels or {}).items())
-        for other in self._left_elsewhere(pod):
-            labels &= (other.ref.labels or {}).items() or labels
-        return ",".join(f"{key}={value}" for key, value in sorted(labels) if key not in _PER_REVISION)
+        for other in self._evicted_elsewhere(pod):
+            if other.ref.labels:  # a webhook that handles an eviction itself may have removed all labels
+                labels &= other.ref.labels.items()
+        # During a rollout, a replacement can belong to a newer revision.
+        return ",".join(f"{key}={value}" for key, value in sorted(labels) if key not in _REVISION_LABELS)
 
-    def spare_until(
-        self, pod: PodState, found: Sequence[Pod] | None, now: float, *, began: float, ends_at: float
-    ) -> float:
-        """Return until when a pod that `is_last` has to wait, unless a replacement is ready before.
+    def hold_until(self, pod: PodState, listed: Sequence[Pod] | None, now: float, *, halftime: float) -> float:
+        """Return until when the last ready pod of a workload waits, if no replacement becomes ready before then.
 
         Args:
-            pod: The last ready one.
-            found: The pods that match its `selector` now; None if that is not known.
-            now: The time.
-            began: When the drain of its node began.
-            ends_at: When that has to be over.
+            pod: A pod for which `is_last_ready` is true.
+            listed: The pods that match its `replacement_selector`, or None if listing them failed.
+            now: The current time.
+            halftime: When half of the time until the drain's deadline is over. It limits the wait for a replacement,
+                but not the wait for the other replicas to terminate.
         """
-        going = {one.ref.uid for one in self._apps[pod.app].values() if one.state is not State.STAYING}
-        others = [one for one in found or () if one.app == pod.app and one.metadata.uid not in going and one.is_alive]
-        if any(one.status.ready == "True" for one in others):
+        replacements = self._replacements(pod, listed or ())
+        if any(replacement.status.ready == "True" for replacement in replacements):
             return now
-        left = self._left_elsewhere(pod)
-        gone_by, halftime = max(_gone_by(one, now) for one in left), (began + ends_at) / 2
-        created_by = max(gone_by, self._busy_until) + CREATED_SECONDS
-        on_its_way = found is None or any(not one.status.unschedulable for one in others)
-        return max(gone_by, min(created_by + (_START_SECONDS if on_its_way else 0), halftime))
+
+        # A StatefulSet creates a replacement only after the old pod is gone, so wait at least until then.
+        others_gone_by = max(_gone_by(other, now) for other in self._evicted_elsewhere(pod))
+        give_up_at = max(others_gone_by, self._controllers_busy_until) + REPLACEMENT_CREATED_SECONDS
+        # Do not wait for an unschedulable replacement: it may need the very capacity that the drain has cordoned.
+        if listed is None or any(not replacement.status.unschedulable for replacement in replacements):
+            give_up_at += _STARTUP_SECONDS
+        return max(others_gone_by, min(give_up_at, halftime))
 
     def others_left_on_time(self, pod: PodState, margin_seconds: float) -> bool:
-        """Return whether the replicas on other nodes are gone, each within its grace period plus a margin."""
-        left = self._left_elsewhere(pod)
-        return all(one.state is State.GONE and one.since <= one.grace_ends + margin_seconds for one in left)
+        """Return whether all evicted replicas on other nodes disappeared within their grace period plus a margin."""
+        return all(
+            other.state is State.GONE and other.state_since <= other.grace_ends_at + margin_seconds
+            for other in self._evicted_elsewhere(pod)
+        )
 
-    def _left_elsewhere(self, pod: PodState) -> list[PodState]:
-        return [one for one in self._apps.get(pod.app, {}).values() if one.node != pod.node and _is_going(one)]
+    def _replacements(self, pod: PodState, listed: Iterable[Pod]) -> list[Pod]:
+        """Return the listed pods that belong to a pod's workload and that the drain is not going to evict."""
+        replicas = self._workloads[pod.workload].values()
+        to_evict = {replica.ref.uid for replica in replicas if replica.state is not State.RETURNED}
+        same_workload = (other for other in listed if other.workload == pod.workload)
+        return [other for other in same_workload if other.is_alive and other.metadata.uid not in to_evict]
+
+    def _evicted_elsewhere(self, pod: PodState) -> list[PodState]:
+        """Return the replicas of a pod's workload that have left other nodes, or are leaving them."""
+        replicas = self._workloads.get(pod.workload, {}).values()
+        return [other for other in replicas if other.node != pod.node and _is_leaving_or_gone(other)]
 
 
-def _is_going(pod: PodState) -> bool:
-    finished_before = pod.ref.phase in FINISHED and not pod.attempts.any
-    return (pod.state in _GOING or pod.ref.terminating) and not finished_before
+def _is_leaving_or_gone(pod: PodState) -> bool:
+    """Return whether a pod is being removed or has been removed, so that its controller will replace it."""
+    if pod.ref.phase in FINISHED and not pod.attempts.any_sent:
+        return False  # it had already finished, so it was not serving
+    return pod.state in _EVICTED_STATES or pod.ref.terminating
 
 
 def _gone_by(pod: PodState, now: float) -> float:
-    """A pod that outlasts its grace period is the trouble of its own node alone."""
+    """Return when an evicted pod disappeared or should disappear.
+
+    The result does not move if the pod outlasts its grace period, so a stuck pod does not delay the drain of other
+    nodes.
+    """
     if pod.state is State.GONE:
-        return pod.since
-    if pod.grace_ends < math.inf:
-        return pod.grace_ends
-    return (now if pod.state is State.ASKING else pod.since) + _EFFECT_SECONDS
+        return pod.state_since
+    if pod.grace_ends_at < math.inf:
+        return pod.grace_ends_at
+    evicted_at = now if pod.state is State.EVICTING else pod.state_since
+    return evicted_at + _ASSUMED_GRACE_SECONDS

@@ -1,1 +1,1 @@
-"""The parts of a drain that talk to the server."""
+"""The parts of a drain that send requests to the API server."""

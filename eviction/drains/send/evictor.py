@@ -1,22 +1,33 @@
-"""Send the evictions that `decide` allows, and turn each answer into the input of the next decision."""
+"""Send the evictions that the scheduler chooses, and turn each response into input for its next decision.
+
+For one step of one node, `Evictor.evict` does the following:
+
+1. Join the queues of the PodDisruptionBudgets (PDBs), and get the pods to evict from each (`_decide_all`).
+2. Evict those pods, with one task per PDB (`_evict_group`). Just before each request, check that the API server has not
+   asked for a pause, and that `keep_one_ready` does not hold the pod back (`_evict_if_still_possible`).
+3. Use each response to correct the PDB's cached status, and to set the time of the pod's next attempt (`_send`).
+4. Decide again, record why the remaining pods are blocked, and return when the next step is due (`_next_step_at`).
+"""
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from typing import Final
 
 from eviction.decide.backoff import needs_human, requested_wait
-from eviction.decide.budget import MIN_GAP, Place
+from eviction.decide.budget import MIN_GAP, Budget, BudgetKey
 from eviction.decide.deadline import Deadline
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
 from eviction.decide.throttle import EvictionThrottle
-from eviction.drains.decide.budget_queue import BudgetQueue
+from eviction.drains.decide.attempts import PATIENCE_SECONDS
+from eviction.drains.decide.budget_queue import BudgetQueue, Decision
 from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.pod_state import LEAVING, PATIENCE_SECONDS, Event, Order, PodState, State
-from eviction.drains.decide.turns import Turns
+from eviction.drains.decide.ordering import critical_wait_ends_at, latest_eviction_time, waiting_for_others
+from eviction.drains.decide.pod_state import LEAVING, Event, Order, PodState, State
+from eviction.drains.decide.scheduler import EvictionScheduler
 from eviction.drains.objects import Pod
 from eviction.drains.send.requests import Client, find_pods, remove_pod, run_all
 from eviction.metrics import EvictionMetrics, PartOfKey
@@ -25,28 +36,34 @@ from informer.core.errors import ApiError
 from informer.core.timers import EARLY
 
 _RETRIES_PER_SECOND: Final = 50
-"""Of all nodes together, if the throttle alone would be slower. kubectl sends as many for one full node."""
-_LOOKS_PER_SECOND: Final = 20
-"""For the replacements of all spared pods together."""
+"""Limits the retries of all nodes together that `retry_interval` causes. kubectl sends as many for one full node."""
+_REPLACEMENT_LISTS_PER_SECOND: Final = 20
+"""Limits the list requests with which all pods that `keep_one_ready` holds back look for their replacements."""
 _REQUESTS_PER_NODE: Final = 5
-_COUNTED_SECONDS: Final = 2.0
-"""By then a budget's status shows an eviction, unless a webhook took that over or the watch is dead."""
-_ANY_KEY: Final = object()
-"""Never refused itself, so the throttle denies it only while the server is overloaded."""
+"""How many evictions of pods without a PDB one node sends concurrently."""
+_STATUS_LAG_SECONDS: Final = 2.0
+"""How long an accepted eviction is subtracted from a PDB's allowed disruptions while its status does not show it.
+
+The status never shows the eviction if a webhook handled it, or if the watch has stalled.
+"""
+_OVERLOAD_KEY: Final = object()
+"""A throttle key that never gets a rejection, so the throttle denies it only while the API server is overloaded."""
 
 
 class Evictor:
     """Evicts the pods of all nodes of a `Drainer`.
 
-    The throttle says how long a refusal lasts, and shows it in the gauges. Its keys are budgets; see `_key` for other refusals.
-
     Args:
-        client: Sends the evictions.
-        throttle: See above.
-        metrics: Where to count.
-        slots: Limits the requests at a time.
-        wake: Called with a node that can go on.
-        retry_seconds: The longest wait of a refused pod for which no watch tells when it may go.
+        client: Sends the requests.
+        throttle: Computes the delay after a rejection, and feeds the gauges of blocked keys. A rejection by a known PDB
+            is recorded under that PDB's key, and any other rejection under the key from `_throttle_key`.
+        metrics: Counts the attempts.
+        request_slots: Limits the concurrent requests of the whole `Drainer`.
+        wake: Called with the name of a node that needs a step.
+        retry_seconds: The `retry_interval` of the `Drainer`, or infinity if it has none.
+
+    Attributes:
+        scheduler: Chooses the pods to evict.
     """
 
     def __init__(
@@ -54,174 +71,259 @@ class Evictor:
         client: Client,
         throttle: EvictionThrottle,
         metrics: EvictionMetrics | None,
-        slots: asyncio.Semaphore,
+        request_slots: asyncio.Semaphore,
         *,
         wake: Callable[[str], None],
         retry_seconds: float,
     ) -> None:
-        self._client, self._throttle, self._metrics, self._slots = client, throttle, metrics, slots
-        self._now, self._retry_seconds = asyncio.get_running_loop().time, retry_seconds
-        self._keys: dict[str, set[Hashable]] = {}  # by node
-        self.turns = Turns(wake=wake, on_closed=self._on_closed, on_unused=throttle.forget, metrics=metrics)
+        self._client = client
+        self._throttle = throttle
+        self._metrics = metrics
+        self._request_slots = request_slots
+        self._retry_seconds = retry_seconds
+        self._now = asyncio.get_running_loop().time
+        self._throttle_keys: dict[str, set[Hashable]] = {}  # the keys that each node has put into the throttle
+        self.scheduler = EvictionScheduler(
+            wake=wake, on_blocked=self._on_budget_blocked, on_unused=throttle.forget, metrics=metrics
+        )
 
     async def evict(self, state: NodeState, deadline: Deadline) -> float:
-        """Ask the pods of a node that may be asked, each at most once. Returns when to do that again."""
-        turns, asked = self.turns, set[PodState]()
-
-        async def ask_group(place: Place | None) -> None:
-            while pods := [pod for pod in turns.decide(state, place).ask.get(state.name, ()) if pod not in asked]:
-                asked.update(pods)
-                await self._ask_all(state, place, pods)
-
-        turns.join(state)
-        decisions = {place: turns.decide(state, place) for place in turns.groups(state)}
-        if places := [place for place, decision in decisions.items() if state.name in decision.ask]:
+        """Evict the pods of a node that can be evicted now, each at most once. Return when to call this again."""
+        decisions = self._decide_all(state)
+        keys = [key for key, decision in decisions.items() if state.name in decision.evict]
+        if keys:
+            tried: set[PodState] = set()
             with suppress(TimeoutError):
                 async with asyncio.timeout(deadline.remaining()):
-                    await run_all(map(ask_group, places))
-            turns.join(state)
-            decisions = {place: turns.decide(state, place) for place in turns.groups(state)}
+                    await run_all(self._evict_group(state, key, tried) for key in keys)
+            decisions = self._decide_all(state)
         elif decisions and self._metrics is not None:
-            paused = self._throttle.peek(_ANY_KEY)
-            self._metrics.throttled("interval" if paused is None else paused.reason)
-        for place, pods in turns.groups(state).items():
-            reason = "" if place is None else turns.reason(state, place)
+            pause = self._throttle.peek(_OVERLOAD_KEY)
+            self._metrics.throttled("interval" if pause is None else pause.reason)
+
+        for key, pods in self.scheduler.groups(state).items():
+            reason = "" if key is None else self.scheduler.reason(state, key)
             for pod in pods:
-                pod.waits_for = reason
-        self._keep_keys(state, {_key(state, pod) for pod in state.pending() if pod.attempts.refusal is not None})
-        now = self._now()
-        times = [now if state.name in one.ask else one.due.get(state.name) for one in decisions.values()]
-        if any(pod.order is Order.CRITICAL for pod in set(state.pending()).difference(state.askable(now))):
-            times.append(state.critical_until(now))
-        return min((time for time in times if time is not None), default=math.inf)
+                pod.budget_reason = reason
+        rejected = [pod for pod in state.pending() if pod.attempts.refusal is not None]
+        self._retain_throttle_keys(state, {_throttle_key(state, pod) for pod in rejected})
+        return self._next_step_at(state, decisions.values())
 
     def forget(self, state: NodeState) -> None:
-        """Forget a node's turns and waits."""
-        self.turns.leave(state)
-        self._keep_keys(state, set())
+        """Remove a node from all PDB queues, and remove its keys from the throttle."""
+        self.scheduler.leave(state)
+        self._retain_throttle_keys(state, set())
 
-    async def _ask_all(self, state: NodeState, place: Place | None, pods: list[PodState]) -> None:
-        # Evictions under one budget conflict inside the server, which then sleeps for half a second.
-        at_once = asyncio.Semaphore(_REQUESTS_PER_NODE if place is None else 1)
+    def _decide_all(self, state: NodeState) -> dict[BudgetKey | None, Decision]:
+        self.scheduler.join(state)
+        return {key: self.scheduler.decide(state, key) for key in self.scheduler.groups(state)}
 
-        async def one(pod: PodState) -> None:
-            async with at_once, self._slots:
-                if (paused := self._throttle.peek(_ANY_KEY)) is not None:
-                    pod.retry_at = self._now() + paused.retry_in
-                    pod.attempts.refusal = pod.attempts.refusal or paused.refusal
-                elif pod.state is State.QUEUED and state.replicas.is_last(pod):
-                    self._spare(state, pod, await self._find_replicas(state, pod))
-                if paused is None and pod.state is State.QUEUED:
-                    await self._ask(state, place, pod)
-                state.on_no_answer(pod, self._now())
+    def _next_step_at(self, state: NodeState, decisions: Iterable[Decision]) -> float:
+        now = self._now()
+        times = [now if state.name in one.evict else one.due.get(state.name, math.inf) for one in decisions]
+        if any(pod.order is Order.CRITICAL for pod in waiting_for_others(state, now)):
+            times.append(critical_wait_ends_at(state, now))
+        return min(times, default=math.inf)
+
+    # ------------------------------------------------------------------ before a request
+
+    async def _evict_group(self, state: NodeState, key: BudgetKey | None, tried: set[PodState]) -> None:
+        """Evict a node's pods in one PDB's queue, until the scheduler chooses no pod that this step has not tried."""
+        while True:
+            chosen = self.scheduler.decide(state, key).evict.get(state.name, ())
+            pods = [pod for pod in chosen if pod not in tried]
+            if not pods:
+                return
+            tried.update(pods)
+            await self._evict_batch(state, key, pods)
+
+    async def _evict_batch(self, state: NodeState, key: BudgetKey | None, pods: list[PodState]) -> None:
+        # Send the evictions under one PDB one at a time. Concurrent ones conflict when the API server updates the PDB's
+        # status, and it then sleeps for half a second before it retries.
+        node_slots = asyncio.Semaphore(_REQUESTS_PER_NODE if key is None else 1)
+
+        async def evict_one(pod: PodState) -> None:
+            async with node_slots, self._request_slots:
+                await self._evict_if_still_possible(state, key, pod)
+                state.on_no_response(pod, self._now())
 
         for pod in pods:
             pod.move(Event.CHOSEN, self._now())
         try:
-            await run_all(map(one, pods))
+            await run_all(map(evict_one, pods))
         finally:
+            # If the step was cancelled, no pod may remain in flight, or it would use up an allowed disruption forever.
             for pod in pods:
-                state.on_no_answer(pod, self._now())
+                state.on_no_response(pod, self._now())
 
-    async def _find_replicas(self, state: NodeState, pod: PodState) -> list[Pod] | None:
+    async def _evict_if_still_possible(self, state: NodeState, key: BudgetKey | None, pod: PodState) -> None:
+        """Send a pod's eviction. The pod's state is checked after every wait, because a watch event can change it."""
+        pause = self._throttle.peek(_OVERLOAD_KEY)
+        if pause is not None:
+            pod.retry_at = self._now() + pause.retry_in
+            pod.attempts.refusal = pod.attempts.refusal or pause.refusal
+            return
+        if pod.state is State.QUEUED and state.replicas.is_last_ready(pod):
+            self._hold_back_if_needed(state, pod, await self._list_replacements(state, pod))
+        if pod.state is State.QUEUED:
+            await self._send(state, key, pod)
+
+    async def _list_replacements(self, state: NodeState, pod: PodState) -> list[Pod] | None:
+        """List the pods that may be replacements in a pod's workload. Return None if the request fails."""
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
-                return await find_pods(self._client, pod.ref.namespace, state.replicas.selector(pod))
+                return await find_pods(self._client, pod.ref.namespace, state.replicas.replacement_selector(pod))
         except (ApiError, TimeoutError):
             return None
 
-    def _spare(self, state: NodeState, pod: PodState, found: list[Pod] | None) -> None:
-        """Hold back the last ready pod of an app, unless what was found lets it go."""
-        now, replicas = self._now(), state.replicas
-        state.expected_by = now + PATIENCE_SECONDS
-        if not replicas.is_last(pod):
-            return
-        until = replicas.spare_until(pod, found, now, began=state.began, ends_at=state.ends_at)
-        until = min(until, state.last_call(pod))
+    def _hold_back_if_needed(self, state: NodeState, pod: PodState, listed: list[Pod] | None) -> None:
+        """Move the last ready pod of a workload to KEPT_READY, unless it no longer has to wait for a replacement."""
+        now = self._now()
+        replicas = state.replicas
+        state.overdue_at = now + PATIENCE_SECONDS
+        if not replicas.is_last_ready(pod):
+            return  # that changed while the list request was in flight
+        until = replicas.hold_until(pod, listed, now, halftime=state.halftime)
+        until = min(until, latest_eviction_time(state, pod))
         if now + EARLY < until:
             pod.move(Event.LAST_READY, now)
-            pod.retry_at = min(until, now + max(1, replicas.spared / _LOOKS_PER_SECOND))
+            poll_seconds = max(1, replicas.held_back / _REPLACEMENT_LISTS_PER_SECOND)
+            pod.retry_at = min(until, now + poll_seconds)
 
-    async def _ask(self, state: NodeState, place: Place | None, pod: PodState) -> None:
-        began, name, rules = self._now(), pod.ref.name, state.rules
-        budget, queue = (self.turns.budget(place), self.turns.queues.get(place)) if place else (None, None)
-        if queue and budget and budget.headroom:
-            queue.uncounted[name] = began  # the status that counts it may arrive before the answer
-        state.on_attempt(pod, began)
-        refusal = await remove_pod(self._client, pod.ref, rules.grace_period, delete=rules.disable_eviction)
+    # ------------------------------------------------------------------ a request and its response
+
+    async def _send(self, state: NodeState, key: BudgetKey | None, pod: PodState) -> None:
+        """Send one eviction, and apply its response to the pod and to the pod's PDB."""
+        # Fetch the PDB before the request. If a newer status replaces this object in the meantime, then the corrections
+        # below go to the old object and have no effect, which is right.
+        budget = None if key is None else self.scheduler.budget(key)
+        queue = None if key is None else self.scheduler.queues.get(key)
+        refusal = await self._request(state, key, pod, queue, budget)
         now = self._now()
-        state.on_answer(pod, refusal, now)
-        state.expected_by = now + PATIENCE_SECONDS
-        if self._metrics is not None:
-            outcome = Outcome.EVICTED if refusal is None else refusal.kind if refusal.blocks else Outcome.GONE
-            self._metrics.attempted(outcome, now - began)
-            self._metrics.passed(place, blocked=refusal is not None)
-        if queue and queue.uncounted.pop(name, None) is not None and refusal is None:
-            queue.uncounted[name] = now + _COUNTED_SECONDS
-        # An answer can prove a status wrong. That has no effect if a newer status has replaced it meanwhile.
-        if queue and budget and refusal and pod.attempts.held_by_budget and not pod.attempts.strikes:
+
+        if refusal is None:
+            if budget is not None and budget.headroom == 0:
+                budget.headroom = None  # a probe succeeded, so the cached status was wrong
+        elif queue is not None and budget is not None and pod.attempts.waits_for_budget:
             budget.headroom = 0 if refusal.kind is RefusalKind.BUDGET else None
-            self._keys.setdefault(state.name, set()).add(place)
-            pod.retry_at, queue.probe_at = now + MIN_GAP, now + self._wait(place, refusal)
+            # From here on the queue paces the requests. The pod itself may be retried as soon as the status changes.
+            self._throttle_keys.setdefault(state.name, set()).add(key)
+            pod.retry_at = now + MIN_GAP
+            queue.probe_at = now + self._record_in_throttle(key, refusal)
             return
-        if budget and not refusal and not budget.headroom:
-            budget.headroom = None
-        pod.retry_at = now + self._own_wait(state, pod, refusal)
-        if queue:
-            self._end_probe(queue, place, accepted=refusal is None)
 
-    def _own_wait(self, state: NodeState, pod: PodState, refusal: Refusal | None) -> float:
-        """Return the seconds until a pod is asked again, after an answer that is not its known budget's."""
-        self._keys.setdefault(state.name, set()).add(key := _key(state, pod))
-        wait = self._wait(key, refusal)
-        if pod.state in LEAVING or refusal is None:
-            return max(self._throttle.interval, PATIENCE_SECONDS)  # a webhook may accept it, and never delete the pod
+        pod.retry_at = now + self._retry_delay(state, pod, refusal)
+        if queue is not None:
+            self._end_probe(queue, key, accepted=refusal is None)
+
+    async def _request(
+        self, state: NodeState, key: BudgetKey | None, pod: PodState, queue: BudgetQueue | None, budget: Budget | None
+    ) -> Refusal | None:
+        """Send the request, and record it in the node's state, the PDB's queue and the metrics."""
+        began_at = self._now()
+        name = pod.ref.name
+        if queue is not None and budget is not None and budget.headroom:
+            # Register the pod before sending, because the status that counts its eviction can arrive before the
+            # response.
+            queue.uncounted[name] = began_at
+        state.on_attempt(pod, began_at)
+
+        options = state.options
+        refusal = await remove_pod(self._client, pod.ref, options.grace_period, delete=options.disable_eviction)
+
+        now = self._now()
+        state.on_response(pod, refusal, now)
+        state.overdue_at = now + PATIENCE_SECONDS
+        if self._metrics is not None:
+            self._metrics.attempted(_outcome(refusal), now - began_at)
+            self._metrics.passed(key, blocked=refusal is not None)
+        if queue is not None and name in queue.uncounted:
+            if refusal is None:
+                queue.uncounted[name] = now + _STATUS_LAG_SECONDS
+            else:
+                del queue.uncounted[name]
+        return refusal
+
+    def _retry_delay(self, state: NodeState, pod: PodState, refusal: Refusal | None) -> float:
+        """Return the seconds until a pod's next eviction request, after any response but a rejection by a known PDB."""
+        key = _throttle_key(state, pod)
+        self._throttle_keys.setdefault(state.name, set()).add(key)
+        throttle_seconds = self._record_in_throttle(key, refusal)
+
+        if refusal is None or pod.state in LEAVING:
+            # The pod is evicted again only if it has not begun to terminate by then, as after a webhook ignored the
+            # request.
+            return max(self._throttle.interval, PATIENCE_SECONDS)
         if pod.attempts.strikes:
-            return wait if pod.needs_human else 1.0
+            # Retry quickly until it is clear that the cause is permanent, so that the drain can fail within seconds.
+            return throttle_seconds if pod.needs_human else 1.0
         if refusal.kind in UNANSWERED:
-            return wait
-        spread = sum(map(len, self._keys.values())) / _RETRIES_PER_SECOND
-        return min(wait, max(self._retry_seconds, spread, requested_wait(refusal) or 0))
+            return throttle_seconds  # do not let `retry_interval` add load to a server that is in trouble
 
-    def _end_probe(self, queue: BudgetQueue, place: Place | None, *, accepted: bool) -> None:
+        # No watch will tell when this pod can be evicted, so poll at `retry_interval`. Slow down if many pods do that.
+        fair_share_seconds = sum(map(len, self._throttle_keys.values())) / _RETRIES_PER_SECOND
+        return min(throttle_seconds, max(self._retry_seconds, fair_share_seconds, requested_wait(refusal) or 0))
+
+    def _end_probe(self, queue: BudgetQueue, key: BudgetKey | None, *, accepted: bool) -> None:
+        """Clear a queue's probe time after a response that was not a rejection by its PDB."""
         if accepted:
-            self._throttle.forget(place)
-        if accepted or (queue.probe_at or math.inf) <= self._now() + MIN_GAP:
-            queue.probe_at = None  # the next probe is an interval away, whatever became of this one
+            self._throttle.forget(key)
+            queue.probe_at = None
+        elif queue.probe_at is not None and queue.probe_at <= self._now() + MIN_GAP:
+            # The probe failed for another reason. It still counts, so that the next probe is a full interval away.
+            queue.probe_at = None
 
-    def _on_closed(self, place: Place) -> float:
-        return self._wait(place, Refusal(RefusalKind.BUDGET, "known from its status, not asked", place[1]))
+    # ------------------------------------------------------------------ the throttle
 
-    def _wait(self, key: Hashable, refusal: Refusal | None) -> float:
-        """Tell the throttle of an answer, and return the seconds until the key is to be tried again."""
-        waiting = self._throttle.peek(key)
-        resolved = (
-            waiting is not None and waiting.refusal and refusal and needs_human(waiting.refusal) > needs_human(refusal)
-        )
-        if refusal is not None and waiting is not None and waiting.retry_in > MIN_GAP and not resolved:
-            return waiting.retry_in  # one wait for all pods of a budget, or a growing interval would grow with each
+    def _on_budget_blocked(self, key: BudgetKey) -> float:
+        """Record a blocking PDB in the throttle as if it had rejected an eviction. Return the delay until a probe."""
+        _, name = key
+        return self._record_in_throttle(key, Refusal(RefusalKind.BUDGET, "known from its status, not asked", name))
+
+    def _record_in_throttle(self, key: Hashable, refusal: Refusal | None) -> float:
+        """Record a response in the throttle, and return the seconds until the key may be tried again."""
+        current = self._throttle.peek(key)
+        if refusal is not None and current is not None and current.retry_in > MIN_GAP:
+            # The key is already backing off. Do not restart that delay, or an exponential backoff would grow with every
+            # pod of the PDB. The exception is the long delay after a problem that a person has fixed in the meantime.
+            was_permanent = current.refusal is not None and needs_human(current.refusal)
+            if not was_permanent or needs_human(refusal):
+                return current.retry_in
+
         self._throttle.release(key, min_gap=0)
-        if not (permit := self._throttle.acquire(key)):
-            return permit.retry_in
+        permit = self._throttle.acquire(key)
+        if not permit:
+            return permit.retry_in  # the API server has asked all clients to pause
         if refusal is None:
             permit.succeeded()
         else:
             permit.refused(refusal)
         return permit.requeue.delay or 0.0
 
-    def _keep_keys(self, state: NodeState, keys: set[Hashable]) -> None:
-        for key in self._keys.pop(state.name, set()) - keys - self.turns.queues.keys():
-            self._throttle.forget(key)
+    def _retain_throttle_keys(self, state: NodeState, keys: set[Hashable]) -> None:
+        """Remove a node's keys from the throttle, except these and the keys of PDBs that still have a queue."""
+        for key in self._throttle_keys.pop(state.name, set()) - keys:
+            if key not in self.scheduler.queues:
+                self._throttle.forget(key)
         if keys:
-            self._keys[state.name] = keys
+            self._throttle_keys[state.name] = keys
 
 
-def _key(state: NodeState, pod: PodState) -> Hashable:
-    """Return the throttle's key for the last refusal of a pod, unless it waits in the queue of a budget.
+def _throttle_key(state: NodeState, pod: PodState) -> Hashable:
+    """Return the throttle key for a pod that has a retry delay of its own.
 
-    Each pod has a wait of its own. The gauge counts one that a webhook holds, and the others by node and known budget.
+    The key also determines what `eviction_blocked_keys` counts: each pod that a webhook rejects, and otherwise each
+    combination of a node and a known PDB, or each node.
     """
-    if pod.attempts.held_by_webhook:
+    if pod.attempts.rejected_by_webhook:
         return pod.ref.uid
-    whole = (state.name, pod.ref.namespace, *pod.budgets) if len(pod.budgets) == 1 else state.name
-    return PartOfKey(whole, pod.ref.uid)
+    if len(pod.budgets) == 1:
+        return PartOfKey((state.name, pod.ref.namespace, *pod.budgets), pod.ref.uid)
+    return PartOfKey(state.name, pod.ref.uid)
+
+
+def _outcome(refusal: Refusal | None) -> Outcome | RefusalKind:
+    """Return the `result` label of an attempt in the metrics."""
+    if refusal is None:
+        return Outcome.EVICTED
+    return refusal.kind if refusal.blocks else Outcome.GONE

@@ -1,4 +1,16 @@
-"""Read a node and its pods from the server, after the cordon, and decide when that has to be done again."""
+"""Read a node and its pods from the API server, and decide when to read them again.
+
+An informer's cache can lag behind, so a drain never relies on it to start or to finish. `NodeReader.read` does the
+following:
+
+1. Get the node, and check that it is still the same machine (`_get_node`).
+2. Cordon the node if it is schedulable (`_cordon`).
+3. List the node's pods. The list comes after the cordon, so it includes every pod that was scheduled before the cordon.
+4. If no pod has to leave, record that in `emptied_at`. `read_volumes` then checks which volumes are still attached.
+
+Between the first read and the last, watch events normally keep the state current. `next_read_at` falls back to polling
+if the watches are not live, or if they seem to have stalled.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +24,8 @@ from attrs import define, evolve, field
 
 from eviction.decide.requeue import Requeue
 from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.pod_state import PodState
+from eviction.drains.decide.report import report_pods
 from eviction.drains.objects import Node
 from eviction.drains.progress import NO_SUCH_NODE, NodeProgress
 from eviction.drains.send import requests
@@ -21,30 +35,36 @@ from informer.core.errors import ApiError, is_gone
 _log = logging.getLogger("eviction.drain")
 
 _SLOW_POLL_SECONDS: Final = 30.0
+_POLLS_PER_SECOND: Final = 10
+"""Limits the polling of all nodes together, unless that would make the interval exceed `_SLOW_POLL_SECONDS`."""
+_WATCH_LAG_SECONDS: Final = 5.0
+"""A watch that has not shown an accepted eviction after this long is suspected of having stalled."""
 _CORDONS_PER_MINUTE: Final = 3
+"""The drain stops fighting a program that uncordons the node more often than this."""
 
 
 @define(eq=False)
 class NodeReader:
-    """Fills the state of one node. Only a read can call the node done; an informer may be behind.
+    """Fills the `NodeState` of one node with consistent reads.
 
     Attributes:
-        state: Gets the node and its pods.
-        volumes: None if they are not waited for.
-        existed: The node was there when its drain began, so it may be deleted without failing that.
-        stale: The next step has to read.
-        failures: The reads that have failed since one succeeded.
-        emptied_at: Since when the reads have found no pod that has to go; None if the last one found some.
-        attached: The volumes that the node had then.
-        volume_problem: Why they are not known for sure; empty if they are.
-        detached: None of them is worth waiting for.
+        state: Receives the node and its pods.
+        volumes: Finds the node's attached volumes. None if the drain does not wait for volumes.
+        has_existed: Whether the node has been seen during this drain. If so, its deletion does not fail the drain.
+        stale: Whether the next step must read the node again.
+        failures: The reads that have failed since the last successful read.
+        emptied_at: Since when every read has found the node cordoned and without a pod that has to leave. Otherwise
+            None.
+        attached: The names of the volumes that were attached to the empty node.
+        volume_problem: Why `attached` may be wrong. Empty if it is reliable.
+        detached: Whether the last read found no volume that is worth waiting for.
     """
 
     _client: requests.Client
     _before_cordon: Callable[[str], None]
     state: NodeState
     volumes: NodeVolumes | None = None
-    existed: bool = False
+    has_existed: bool = False
     stale: bool = True
     failures: requests.Failures = field(factory=requests.Failures)
     emptied_at: float | None = None
@@ -52,42 +72,78 @@ class NodeReader:
     volume_problem: str = ""
     detached: bool = False
     _read_at: float = -math.inf
-    _watched: bool = False  # the informers were live when the last read began
-    _cordoned_at: list[float] = field(factory=list)
+    _watches_were_live: bool = False  # when the last read began
+    _cordon_times: list[float] = field(factory=list)
 
-    def due(self, *, watched: bool, nodes: int) -> float:
-        """Return the time of the next read, given whether the informers are live and how many nodes are being drained."""
-        state, now = self.state, _now()
+    # ------------------------------------------------------------------ when to read
+
+    def next_read_at(self, *, watches_are_live: bool, node_count: int) -> float:
+        """Return when the next read is due.
+
+        Args:
+            watches_are_live: Whether the informers of pods and nodes are receiving events.
+            node_count: How many nodes the `Drainer` is draining.
+        """
+        state = self.state
+        now = _now()
         if self.failures.last:
             return self._read_at + self.failures.retry_in
-        leaving = state.leaving(now)
-        empty = not (leaving or state.pending() or state.unreadable)
-        if self.stale or (empty and (self.emptied_at is None or self.detached)):
+        if self.stale:
             return now
-        since = min((pod.since for pod in leaving), default=self.emptied_at or now)
-        if empty or not (self._watched and watched):
-            # Poll: about ten nodes a second at most, and less often the longer a pod takes.
-            due = self._read_at + min(max(1, nodes / 10, (self._read_at - since) / 10), _SLOW_POLL_SECONDS)
-        elif leaving:
-            # A watch can die in silence. An eviction that it has not shown after a few seconds is a sign of that.
-            due = max(self._read_at, since) + (_SLOW_POLL_SECONDS if all(pod.ref.terminating for pod in leaving) else 5)
-        else:
-            due = self._read_at + _SLOW_POLL_SECONDS if state.unreadable else math.inf
-        return min(due, max(map(state.waited_until, leaving), default=math.inf))
 
-    async def read(self, *, watched: bool, may_cordon: bool) -> NodeProgress | None:
-        """Cordon the node if need be, then list its pods. Returns the last report if there is no such node, or another of its name."""
+        leaving = state.leaving(now)
+        if not (leaving or state.pending() or state.unreadable):
+            if self.emptied_at is None or self.detached:
+                return now  # the node looks drained, which a read has to confirm
+            return self._next_poll_at(self.emptied_at, node_count)  # no informer watches the VolumeAttachments
+
+        if self._watches_were_live and watches_are_live:
+            due = self._next_check_of_watches_at(leaving)
+        else:
+            waiting_since = min((pod.state_since for pod in leaving), default=self.emptied_at or now)
+            due = self._next_poll_at(waiting_since, node_count)
+        # No event announces that the drain has stopped waiting for the last terminating pod.
+        return min(due, max(map(state.wait_ends_at, leaving), default=math.inf))
+
+    def _next_poll_at(self, waiting_since: float, node_count: int) -> float:
+        """Return when to poll: after a second at first, and later after a tenth of the time spent waiting."""
+        interval = max(1, node_count / _POLLS_PER_SECOND, (self._read_at - waiting_since) / 10)
+        return self._read_at + min(interval, _SLOW_POLL_SECONDS)
+
+    def _next_check_of_watches_at(self, leaving: list[PodState]) -> float:
+        """Return when to read although the watches are live. A watch can stall without reporting an error."""
+        if leaving:
+            last_news_at = max(self._read_at, min(pod.state_since for pod in leaving))
+            watch_has_shown_all = all(pod.ref.terminating for pod in leaving)
+            return last_news_at + (_SLOW_POLL_SECONDS if watch_has_shown_all else _WATCH_LAG_SECONDS)
+        if self.state.unreadable:
+            return (
+                self._read_at + _SLOW_POLL_SECONDS
+            )  # the informer may report nothing about a pod that it cannot decode
+        return math.inf
+
+    # ------------------------------------------------------------------ the node and its pods
+
+    async def read(self, *, watches_are_live: bool, may_cordon: bool) -> NodeProgress | None:
+        """Cordon the node if necessary, and list its pods. A failed request is recorded in `failures` and not raised.
+
+        Returns:
+            The final report if the node does not exist or was replaced by a new node of the same name. Otherwise None.
+        """
         was_stale = self.stale
-        self.stale, self.detached, self._watched = False, False, watched
+        self.stale = False  # an event that arrives during the read can set it again
+        self.detached = False
+        self._watches_were_live = watches_are_live
         try:
             return await self._read(may_cordon=may_cordon)
         except ApiError as error:
-            if is_gone(error, self.state.name) and not self.existed:
-                return evolve(self.state.progress(_now()), failed=True, problem=NO_SUCH_NODE)
+            if not self.has_existed and is_gone(error, self.state.name):
+                return evolve(report_pods(self.state, _now()), failed=True, problem=NO_SUCH_NODE)
             self.failures.add(error)
             self.stale |= was_stale
             return None
         except asyncio.CancelledError:
+            # If the deadline interrupts a mere poll for volumes, the node is still known to be empty.
             self.stale |= was_stale or self.emptied_at is None
             raise
         finally:
@@ -95,76 +151,104 @@ class NodeReader:
 
     async def _read(self, *, may_cordon: bool) -> NodeProgress | None:
         state = self.state
-        node, server_time = await self._read_node()
-        if state.node is not None and node.metadata.uid not in (state.node.metadata.uid, ""):
+        node, server_time = await self._get_node()
+        if self._was_replaced(node):
             problem = "the node was replaced by a new one of the same name"
-            return evolve(state.progress(_now()), failed=True, problem=problem, requeue=Requeue.after(1))
+            return evolve(report_pods(state, _now()), failed=True, problem=problem, requeue=Requeue.after(1))
         if not node.spec.unschedulable:
-            self.emptied_at = None
-        if may_cordon and not node.spec.unschedulable:
-            node, server_time = await self._cordon()
-        server_ahead = server_time - _now()
+            self.emptied_at = None  # new pods may have been scheduled
+            if may_cordon:
+                node, server_time = await self._cordon()
+
+        server_ahead_seconds = server_time - _now()
         with state.listing():
-            state.on_list(node, await requests.list_pods(self._client, state.name), _now(), server_ahead=server_ahead)
-            progress = state.progress(_now())
+            listed = await requests.list_pods(self._client, state.name)
+            state.on_list(node, listed, _now(), server_ahead_seconds=server_ahead_seconds)
+            # Check this before the buffered events are applied, because only a list can prove that the node is empty.
+            listed_blocking_pods = bool(report_pods(state, _now()).blocked)
         self.failures = requests.Failures()
-        self.stale |= not node.spec.unschedulable
         if self.volumes is not None:
             self.volumes.on_node(node)
-        if progress.blocked or state.pending() or not node.spec.unschedulable:
+
+        if not node.spec.unschedulable:
+            self.stale = True
+        elif listed_blocking_pods or state.pending():
             self.emptied_at = None
         elif self.emptied_at is None:
             self.emptied_at = _now()
         return None
 
-    async def _read_node(self) -> tuple[Node, float]:
+    def _was_replaced(self, node: Node) -> bool:
+        """Return whether a node has the name of the node that is being drained, but another UID."""
+        known = self.state.node
+        if known is None or not node.metadata.uid:  # the placeholder for a deleted node has no UID
+            return False
+        return node.metadata.uid != known.metadata.uid
+
+    async def _get_node(self) -> tuple[Node, float]:
+        """Return the node and the time on the API server's clock. Return a placeholder if the node has been deleted."""
         try:
             found = await requests.read_node(self._client, self.state.name)
         except ApiError as error:
-            if not (self.existed and is_gone(error, self.state.name)):
+            if not (self.has_existed and is_gone(error, self.state.name)):
                 raise
-            self.volumes, self.attached, self.volume_problem = None, (), ""  # they went with the machine
-            return Node.deleted(self.state.name), -math.inf  # without the server's time, grace periods count from now
-        self.existed = True
+            # The machine is gone, so there is no point in waiting for its volumes. Its pod objects may still exist.
+            self.volumes = None
+            self.attached = ()
+            self.volume_problem = ""
+            # A server time of minus infinity makes deletion timestamps count for nothing. Grace periods then run from
+            # now.
+            return Node.deleted(self.state.name), -math.inf
+        self.has_existed = True
         return found
 
-    async def read_volumes(self, seconds: float) -> None:
-        """Find what is still attached, if the last read has found no pod that has to go."""
+    async def _cordon(self) -> tuple[Node, float]:
+        state = self.state
+        self._cordon_times = [time for time in self._cordon_times if time > _now() - 60]
+        if len(self._cordon_times) >= _CORDONS_PER_MINUTE:
+            raise ApiError("another program keeps uncordoning the node", reason=requests.CORDON_UNDONE)
+        if state.node is not None:
+            _log.warning("%s: was uncordoned during its drain; cordoning it again", state.name)
+            state.node = None
+        # Pods that arrived while the node was schedulable did not return despite a cordon, so they have to be evicted.
+        state.returning_pods.forget(state.name)
+        self._before_cordon(state.name)
+        response = await requests.set_cordoned(self._client, state.name, cordoned=True)
+        self._cordon_times.append(_now())
+        return response
+
+    # ------------------------------------------------------------------ volumes
+
+    async def read_volumes(self, timeout_seconds: float) -> None:
+        """Update `attached`, `detached` and `volume_problem`, if the last read succeeded and found the node empty."""
         node = self.state.node
         if node is None or self.emptied_at is None or self.failures.last:
             return
-        self.detached = self.volumes is None or node.unreachable
         if self.volumes is None:
+            self.detached = True
             return
-        # What to report if the requests fail, or the deadline cuts them short.
-        self.attached = self.attached or tuple(sorted(one.name for one in node.status.volumes_attached or ()))
+        # Without a kubelet nothing unmounts the volumes, so they are reported but not waited for.
+        self.detached = node.unreachable
+
+        # Prepare the report for the case that the requests fail, or that the deadline interrupts them.
+        self.attached = self.attached or tuple(sorted(volume.name for volume in node.status.volumes_attached or ()))
         self.volume_problem = "volumes not checked: no answer"
         try:
-            async with asyncio.timeout(seconds):
-                found = await self.volumes.attached(node, self.state.staying_claims, self.state.going_claims)
+            async with asyncio.timeout(timeout_seconds):
+                found = await self.volumes.attached(node, self.state.staying_claims, self.state.leaving_claims)
         except ApiError as error:
             self.volume_problem = f"volumes not checked: {error}"
+            return
         except TimeoutError:
-            pass
-        else:
-            self.attached, self.detached = found.names, self.detached or len(found.names) <= found.may_stay
-            unsure = found.names and found.refusal
-            self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.refusal}" if unsure else ""
+            return
         finally:
             self._read_at = _now()
 
-    async def _cordon(self) -> tuple[Node, float]:
-        self._cordoned_at = [at for at in self._cordoned_at if at > _now() - 60]
-        if len(self._cordoned_at) >= _CORDONS_PER_MINUTE:
-            raise ApiError("another program keeps uncordoning the node", reason=requests.UNDONE)
-        if self.state.node is not None:
-            _log.warning("%s: was uncordoned during its drain; cordoning it again", self.state.name)
-            self.state.node = None
-        self.state.comebacks.forget(self.state.name)  # the pods that have come meanwhile came before this cordon
-        self._before_cordon(self.state.name)
-        answer = await requests.set_cordoned(self._client, self.state.name, cordoned=True)
-        self._cordoned_at.append(_now())
-        return answer
+        self.attached = found.names
+        self.detached |= len(found.names) <= found.may_stay
+        self.volume_problem = ""
+        if found.names and found.claim_error is not None:
+            self.volume_problem = f"cannot tell the volumes of the pods that stay: {found.claim_error}"
 
 
 def _now() -> float:

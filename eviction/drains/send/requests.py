@@ -1,4 +1,7 @@
-"""The requests of a drain, and what their failures mean. Every read here is a consistent one."""
+"""The API requests of a drain, and the backoff after they fail.
+
+No read in this module sets a resourceVersion, so each one returns the current state and never a stale cached copy.
+"""
 
 from __future__ import annotations
 
@@ -32,12 +35,19 @@ from informer.listerwatcher.protocol import Item, ListOptions, OnItem, Page, Wit
 T = TypeVar("T")
 
 REQUESTS_AT_ONCE: Final = 20
-UNDONE: Final = "CordonUndone"
-"""The reason of an `ApiError` about a cordon that the server accepts, but that does not hold."""
+"""How many reads of nodes and evictions a drain sends concurrently."""
+CORDON_UNDONE: Final = "CordonUndone"
+"""The `ApiError.reason` for a cordon that the API server accepted, but that a webhook or another program reverted."""
 
 
 class Client(NamedTuple):
-    """The caller's ApiClient, the function that renews its credentials, and the caller's limit for each request."""
+    """What a drain needs in order to send requests.
+
+    Attributes:
+        api: The caller's ApiClient.
+        on_unauthorized: Refreshes the credentials after a 401.
+        request_seconds: The caller's `request_timeout`, or None for the default limits.
+    """
 
     api: Any
     on_unauthorized: Callable[[], Awaitable[None]] | None = None
@@ -46,7 +56,7 @@ class Client(NamedTuple):
     def source(
         self, resource: Resource, field_selector: str, label_selector: str = "", namespace: str | None = None
     ) -> ApiListerWatcher:
-        """Return a source to list or watch."""
+        """Return a `ListerWatcher` for the objects of a resource that match the selectors."""
         return ApiListerWatcher(
             self.api,
             resource,
@@ -58,23 +68,26 @@ class Client(NamedTuple):
 
 
 async def read_node(client: Client, name: str) -> tuple[Node, float]:
-    """Return a node, and the time on the server's clock."""
+    """Return a node, and the API server's current time as a Unix timestamp."""
     return await _node_request(client, "GET", name)
 
 
 async def set_cordoned(client: Client, name: str, *, cordoned: bool, dry_run: bool = False) -> tuple[Node, float]:
-    """Cordon or uncordon a node, and return as `read_node` does."""
+    """Cordon or uncordon a node. Return the updated node, and the API server's current time as a Unix timestamp."""
     node, server_time = await _node_request(
         client,
         "PATCH",
         name,
         body={"spec": {"unschedulable": cordoned or None}},
         content_type="application/merge-patch+json",
-        # A field manager of its own keeps the cordon apart from the program's other writes.
+        # Use a separate field manager, so that the cordon is not mixed up with the fields that the program's other
+        # writes own.
         query={"fieldManager": "kube-informer-cordon"} | ({"dryRun": "All"} if dry_run else {}),
     )
     if node.spec.unschedulable != cordoned:
-        raise ApiError(f"patch node {name}: an admission webhook or policy resets spec.unschedulable", reason=UNDONE)
+        raise ApiError(
+            f"patch node {name}: an admission webhook or policy resets spec.unschedulable", reason=CORDON_UNDONE
+        )
     return node, server_time
 
 
@@ -85,7 +98,9 @@ async def _node_request(client: Client, method: str, name: str, **more: Any) -> 
 async def _request(
     client: Client, method: str, resource: Resource, namespace: str | None, name: str, kind: type[T], **more: Any
 ) -> tuple[T, float]:
-    what, path = f"{method} {resource.kind}".lower() + f" {name}", resource.path(namespace, name)
+    """Send a request for one object. Return the decoded response, and the API server's time as a Unix timestamp."""
+    what = f"{method} {resource.kind}".lower() + f" {name}"
+    path = resource.path(namespace, name)
     limit = client.request_seconds or timeouts.ONE_OBJECT
     with errors_as_api_error(what, limit):
         reply = await exchange(client.api, method, path, timeout=limit, on_unauthorized=client.on_unauthorized, **more)
@@ -96,12 +111,14 @@ async def _request(
     try:
         return found, parsedate_to_datetime(reply.headers.get("Date", "")).timestamp()
     except (ValueError, OverflowError):
-        return found, time.time()
+        return found, time.time()  # without a usable Date header, assume that the two clocks agree
 
 
 async def list_pods(client: Client, node: str) -> PodList:
-    """Return the pods of a node, as they are now."""
-    pods, unreadable, version = [], {}, ""
+    """List the pods of a node. A pod that cannot be decoded is included in the result as an error."""
+    pods: list[Pod] = []
+    unreadable: dict[str, str] = {}
+    version = ""
 
     def add(item: Item[KubeObject] | Withheld) -> None:
         if isinstance(item, Withheld):
@@ -120,7 +137,7 @@ async def list_pods(client: Client, node: str) -> PodList:
 
 
 async def find_pods(client: Client, namespace: str, label_selector: str) -> list[Pod]:
-    """Return the readable pods of a namespace that have these labels, as they are now."""
+    """List the pods in a namespace that match a label selector, skipping any that cannot be decoded."""
     pods = []
     async for one in list_objects(client, PODS, label_selector=label_selector, namespace=namespace):
         with suppress(msgspec.DecodeError, ValueError, RecursionError):
@@ -131,7 +148,7 @@ async def find_pods(client: Client, namespace: str, label_selector: str) -> list
 async def list_objects(
     client: Client, resource: Resource, field_selector: str = "", label_selector: str = "", namespace: str | None = None
 ) -> AsyncIterator[KubeObject]:
-    """Yield the readable objects of a resource, as they are now."""
+    """List a resource page by page and yield its objects, skipping any that cannot be parsed."""
     items: list[Item[KubeObject] | Withheld] = []
     async for _ in _pages(client, client.source(resource, field_selector, label_selector, namespace), items.append):
         for item in items:
@@ -143,7 +160,9 @@ async def list_objects(
 async def _pages(
     client: Client, source: ApiListerWatcher, on_item: OnItem[KubeObject]
 ) -> AsyncIterator[Page[KubeObject]]:
-    limit, all_pages = client.request_seconds, pages(source, ListOptions(), on_item)
+    """Yield the pages of a consistent list, applying the caller's `request_timeout` to each page."""
+    limit = client.request_seconds
+    all_pages = pages(source, ListOptions(), on_item)
     while True:
         try:
             async with asyncio.timeout(limit):
@@ -158,51 +177,67 @@ async def _pages(
 async def remove_pod(
     client: Client, pod: PodRef, grace_period: int | None, *, delete: bool, dry_run: bool = False
 ) -> Refusal | None:
-    """Evict a pod, or delete it past its budgets. Returns None if the server accepts that."""
-    send, limit = delete_pod if delete else post_eviction, client.request_seconds or timeouts.ONE_OBJECT
+    """Evict a pod or, with `delete`, delete it regardless of PDBs. Return the rejection, or None on success."""
+    send = delete_pod if delete else post_eviction
+    limit = client.request_seconds or timeouts.ONE_OBJECT
     return await send(
         client.api, pod, limit, dry_run=dry_run, grace_period=grace_period, on_unauthorized=client.on_unauthorized
     )
 
 
 async def read_object(client: Client, resource: Resource, namespace: str | None, name: str) -> dict[str, Any]:
-    """Return one object."""
+    """Get one object as a dict."""
     return (await _request(client, "GET", resource, namespace, name, dict[str, Any]))[0]
 
 
 @define
 class Failures:
-    """The failures of one request in a row.
+    """Counts the consecutive failures of a request, and computes its exponential backoff.
 
     Attributes:
-        last: The latest; None if there is none.
-        count: All of them.
-        refusals: Those at the end that say no to the request itself, unlike an outage.
+        last: The most recent error, or None if there has been no failure.
+        count: The number of failures.
+        rejections: How many of the most recent failures in a row were rejections such as 403, as opposed to outages.
     """
 
     last: ApiError | None = None
     count: int = 0
-    refusals: int = 0
+    rejections: int = 0
 
     def add(self, error: ApiError) -> None:
-        """Count one more."""
-        refused = error.reason == UNDONE or (300 <= error.status < 500 and error.status not in (408, 409, 410, 429))
-        self.last, self.count, self.refusals = error, self.count + 1, self.refusals + 1 if refused else 0
+        """Record another failure."""
+        self.last = error
+        self.count += 1
+        self.rejections = self.rejections + 1 if _is_rejection(error) else 0
 
     @property
     def needs_human(self) -> bool:
-        """True if waiting does not help."""
-        return self.refusals >= MAX_REFUSALS
+        """Whether the request was rejected so often that retrying will not help."""
+        return self.rejections >= MAX_REFUSALS
 
     @property
     def retry_in(self) -> float:
-        """The seconds between the last failure and the next attempt."""
-        asked = self.last.retry_after if self.last else None
-        return max(2.0 ** min(self.count - 1, 4), min(asked or 0.0, MAX_RETRY_AFTER))
+        """The seconds to wait after the last failure. This doubles from 1 to 16, unless Retry-After asks for longer."""
+        backoff_seconds = 2.0 ** min(self.count - 1, 4)
+        if self.last is None or self.last.retry_after is None:
+            return backoff_seconds
+        return max(backoff_seconds, min(self.last.retry_after, MAX_RETRY_AFTER))
+
+
+def _is_rejection(error: ApiError) -> bool:
+    """Return whether an error is about the request itself, so that the same request is expected to fail again."""
+    if error.reason == CORDON_UNDONE:
+        return True
+    if error.status in (408, 409, 410, 429):
+        return False  # a timeout, a conflict, an expired list and rate limiting are all transient
+    return 300 <= error.status < 500
 
 
 async def run_all(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
-    """Run calls side by side. The first exception cancels the others and is raised as it is, not in a group."""
+    """Run coroutines concurrently and return their results.
+
+    The first exception cancels the other coroutines, and is raised directly instead of inside an ExceptionGroup.
+    """
     try:
         async with TaskGroup() as group:
             tasks = [group.create_task(call) for call in calls]

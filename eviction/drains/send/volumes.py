@@ -1,6 +1,14 @@
-"""The volumes that have to be detached from a node before it is switched off: all but those of the pods that stay.
+"""Find the volumes that still have to be detached from a node before its machine can be switched off.
 
-A volume leaves the node's `status.volumesAttached` when its detach begins. Only its VolumeAttachment tells when that is over.
+A volume disappears from the node's `status.volumesAttached` as soon as its detach operation begins. Only the deletion
+of its VolumeAttachment shows that the operation has finished. `NodeVolumes.attached` therefore does the following:
+
+1. Collect the VolumeAttachments that the node may have, from every node status seen during the drain (`on_node`) and
+   from one list of all VolumeAttachments (`AttachmentFinder.names`).
+2. Check which of them still exist (`_find_attached`).
+3. Leave out the volumes of the pods that stay on the node, such as DaemonSet pods (`_without_staying`).
+
+The RBAC permissions for these requests are optional. Without them, the result is an estimate from the node's status.
 """
 
 from __future__ import annotations
@@ -15,7 +23,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from eviction.decide.pods import read
-from eviction.drains.objects import Node
+from eviction.drains.objects import ClaimKey, Node
 from eviction.drains.send.requests import Client, list_objects, read_object
 from informer.core.errors import ApiError, is_gone
 from informer.core.resource import Resource
@@ -27,36 +35,38 @@ CLAIMS: Final = Resource("", "v1", "persistentvolumeclaims", kind="PersistentVol
 VOLUMES: Final = Resource("", "v1", "persistentvolumes", kind="PersistentVolume", namespaced=False)
 
 _NODES_AT_ONCE: Final = 4
-_CSI: Final = "kubernetes.io/csi/"
+_CSI_PREFIX: Final = "kubernetes.io/csi/"
+_NOT_WORTH_RETRYING: Final = (403, 404)
 
 
 @frozen
-class Attached:
-    """The volumes on a node that are not known to belong to a pod that stays.
+class AttachedVolumes:
+    """The volumes that are attached to a node and are not known to belong to a pod that stays.
 
     Attributes:
-        names: Of their PersistentVolumes, or else as the node's status has them.
-        may_stay: So many of them can belong to pods that stay, whose claims may not be read.
-        refusal: The answer to that read.
+        names: The name of each PersistentVolume or, if that is unknown, the volume's name in the node's status.
+        may_stay: How many of these volumes may belong to pods that stay, whose claims could not be read.
+        claim_error: Why such a claim could not be read.
     """
 
     names: tuple[str, ...] = ()
     may_stay: int = 0
-    refusal: ApiError | None = None
+    claim_error: ApiError | None = None
 
 
 @define(eq=False)
-class Attachments:
-    """Finds VolumeAttachments. The server cannot select them by node, so one list of them all serves many nodes.
+class AttachmentFinder:
+    """Finds VolumeAttachments. The API server cannot select them by node, so all nodes share one cluster-wide list.
 
     Attributes:
         client: Sends the requests.
-        refusal: Why they may not be listed; None if they may.
-        slots: Limits the nodes that look for volumes at a time. If that hangs, evictions go on.
+        list_error: The 403 or 404 with which the last list failed. None if it succeeded.
+        slots: Limits how many nodes check their volumes concurrently. Evictions have a separate limit, so they continue
+            even if these requests hang.
     """
 
     client: Client
-    refusal: ApiError | None = None
+    list_error: ApiError | None = None
     slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(_NODES_AT_ONCE))
     _by_node: dict[str, set[str]] = field(factory=dict)
     _listed_at: float = -math.inf
@@ -64,116 +74,153 @@ class Attachments:
     _lock: asyncio.Lock = field(factory=asyncio.Lock)
 
     async def names(self, node: str, *, since: float) -> set[str]:
-        """Return those that a node had at some time after `since`; none if they may not be listed."""
+        """Return the names of a node's VolumeAttachments, from a list that was requested after `since`.
+
+        The result is empty if listing them is forbidden.
+        """
         async with self._lock:
             if self._listed_at <= since:
-                began, refusal, found = asyncio.get_running_loop().time(), None, dict[str, set[str]]()
-                try:
-                    async for one in list_objects(self.client, ATTACHMENTS):
-                        found.setdefault(read(one, "spec", "nodeName"), set()).add(one.name)
-                except ApiError as error:
-                    refusal = _lasting(error)
-                self._listed_at, self.refusal, self._by_node = began, refusal, found
+                await self._list()
             return set(self._by_node.get(node, ()))
 
-    async def volume_of(self, name: str) -> str | None:
-        """Return the volume of an attachment as it is now; None if that is gone."""
-        found = [one async for one in list_objects(self.client, ATTACHMENTS, f"metadata.name={name}")]  # needs no `get`
-        return next((read(one, "spec", "source", "persistentVolumeName") or name for one in found), None)
+    async def _list(self) -> None:
+        began_at = asyncio.get_running_loop().time()
+        by_node: dict[str, set[str]] = {}
+        try:
+            async for attachment in list_objects(self.client, ATTACHMENTS):
+                by_node.setdefault(read(attachment, "spec", "nodeName"), set()).add(attachment.name)
+        except ApiError as error:
+            if error.status not in _NOT_WORTH_RETRYING:
+                raise
+            self.list_error = error
+        else:
+            self.list_error = None
+        self._listed_at = began_at
+        self._by_node = by_node
 
-    def warn_if_refused(self) -> None:
-        """Say once what the missing right would buy."""
-        if self.refusal is not None and self.refusal.status == 403 and not self._warned:
-            self._warned = True
-            benefit = "a drain would wait until volumes are detached, and not only until that has begun"
-            _log.warning("with the right to list volumeattachments, %s (%s)", benefit, self.refusal)
+    async def volume_of(self, name: str) -> str | None:
+        """Return the name of the volume that a VolumeAttachment attaches, or None if the attachment is gone."""
+        # List by name, so that the drain needs no `get` permission in addition to `list`.
+        found = [attachment async for attachment in list_objects(self.client, ATTACHMENTS, f"metadata.name={name}")]
+        if not found:
+            return None
+        return read(found[0], "spec", "source", "persistentVolumeName") or name  # an inline volume has no PV
+
+    def warn_if_forbidden(self) -> None:
+        """Log once what the drain could do better with the permission to list VolumeAttachments."""
+        if self._warned or self.list_error is None or self.list_error.status != 403:
+            return
+        self._warned = True
+        benefit = "a drain would wait until volumes are detached, and not only until that has begun"
+        _log.warning("with the right to list volumeattachments, %s (%s)", benefit, self.list_error)
 
 
 @define(eq=False)
 class NodeVolumes:
-    """Follows the volumes of one node through its drain."""
+    """Tracks the volumes of one node during its drain. Volumes are identified by the name of their VolumeAttachment."""
 
-    _attachments: Attachments
-    _began: float
-    _seen: set[str] = field(factory=set)  # attachments that may still exist
-    _in_use: set[str] = field(factory=set)  # all that the node's status has had
-    _listed: bool = False
-    _claims: dict[tuple[str, str], set[str]] = field(factory=dict)  # the names that the volume of each goes by
+    _finder: AttachmentFinder
+    _drain_began_at: float
+    _may_exist: set[str] = field(factory=set)  # the attachments that have not been seen deleted yet
+    _ever_in_status: set[str] = field(factory=set)  # the attachments that the node's status has shown during the drain
+    _has_listed: bool = False
+    _names_by_claim: dict[ClaimKey, set[str]] = field(factory=dict)  # caches `_volume_names`
 
     def on_node(self, node: Node) -> None:
-        """Remember the volumes in a node's status, since they leave it too early."""
-        self._seen |= _in_status(node).keys()
-        self._in_use |= _in_status(node).keys()
+        """Remember the volumes in a node's status, because they disappear from it before they are detached."""
+        attachments = _volumes_in_status(node).keys()
+        self._may_exist |= attachments
+        self._ever_in_status |= attachments
 
-    async def attached(self, node: Node, staying: Set[tuple[str, str]], going: Set[tuple[str, str]]) -> Attached:
-        """Return what is attached now, given the claims of the pods that stay and of those that had to go.
+    async def attached(self, node: Node, staying: Set[ClaimKey], leaving: Set[ClaimKey]) -> AttachedVolumes:
+        """Return the volumes that still have to be detached from the node.
+
+        Args:
+            node: The node, as it has just been read.
+            staying: The PersistentVolumeClaims of the pods that stay on the node.
+            leaving: The PersistentVolumeClaims of the pods that had to leave it.
 
         Raises:
-            ApiError: A request failed, and is worth repeating.
+            ApiError: A request failed in a way that is worth retrying.
         """
-        async with self._attachments.slots:
-            found = await self._find(node)
-            return await self._without_staying(found, node, staying, len(going - staying))
+        async with self._finder.slots:
+            attached = await self._find_attached(node)
+            return await self._without_staying(attached, node, staying, len(leaving - staying))
 
-    async def _find(self, node: Node) -> dict[str, str]:
-        """Return the attached volumes, by the name of their attachment."""
-        attachments, found = self._attachments, _in_status(node)
-        if not self._listed:
-            self._seen |= await attachments.names(node.metadata.name, since=self._began)
-            self._listed = attachments.refusal is None
-        for name in sorted(self._seen) if self._listed else ():
-            if (volume := await attachments.volume_of(name)) is not None:
-                found[name] = volume
-            else:
-                self._seen.discard(name)
-        if self._seen:
-            attachments.warn_if_refused()
-        return found
+    async def _find_attached(self, node: Node) -> dict[str, str]:
+        """Return the names of all volumes that are attached to the node, by the name of their VolumeAttachment."""
+        finder = self._finder
+        attached = _volumes_in_status(node)
+        if not self._has_listed:
+            # This finds a volume that had already left the node's status when the drain began, as after a restart.
+            self._may_exist |= await finder.names(node.metadata.name, since=self._drain_began_at)
+            self._has_listed = finder.list_error is None
+        if self._has_listed:
+            for attachment in sorted(self._may_exist):
+                volume = await finder.volume_of(attachment)
+                if volume is None:
+                    self._may_exist.discard(attachment)
+                else:
+                    attached[attachment] = volume
+        if self._may_exist:  # on a node without volumes, the missing permission makes no difference
+            finder.warn_if_forbidden()
+        return attached
 
     async def _without_staying(
-        self, found: dict[str, str], node: Node, staying: Set[tuple[str, str]], going: int
-    ) -> Attached:
-        unknown, refusal, in_use = 0, None, set(self._in_use)
-        for claim in staying if found else ():
+        self, attached: dict[str, str], node: Node, staying: Set[ClaimKey], leaving_count: int
+    ) -> AttachedVolumes:
+        """Remove the volumes of the pods that stay. If their claims cannot be read, estimate their number."""
+        if not attached:
+            return AttachedVolumes()
+        unreadable_claims = 0
+        claim_error = None
+        unexplained = set(self._ever_in_status)
+        for claim in staying:
             try:
-                stays = await self._names_of(claim, node.metadata.name)
+                names = await self._volume_names(claim, node.metadata.name)
             except ApiError as error:
-                if not is_gone(_lasting(error)):
-                    unknown, refusal = unknown + 1, error
+                if error.status not in _NOT_WORTH_RETRYING:
+                    raise
+                if not is_gone(error):  # a claim that does not exist has no volume
+                    unreadable_claims += 1
+                    claim_error = error
                 continue
-            found = {name: volume for name, volume in found.items() if stays.isdisjoint((name, volume))}
-            in_use -= stays
-        # A claim that may not be read need not have an attached volume: NFS has none. So each claim of a pod that had to go is
-        # taken to have one first. A volume that has left the node's status is being detached, whoever had it.
-        may_stay = min(unknown, max(0, len(in_use) - going), len(found.keys() & _in_status(node).keys()))
-        return Attached(tuple(sorted(found.values())), may_stay, refusal)
+            attached = {name: volume for name, volume in attached.items() if names.isdisjoint((name, volume))}
+            unexplained -= names
 
-    async def _names_of(self, claim: tuple[str, str], node: str) -> set[str]:
-        if claim not in self._claims:
-            client = self._attachments.client
-            if not (name := read(await read_object(client, CLAIMS, *claim), "spec", "volumeName")):
-                return set()
-            csi: Any = read(await read_object(client, VOLUMES, None, name), "spec", "csi") or {}
-            self._claims[claim] = {name, _attachment_name(csi.get("driver", ""), csi.get("volumeHandle", ""), node)}
-        return self._claims[claim]
+        may_stay = min(
+            unreadable_claims,
+            # A claim need not have an attached volume. To be safe, assume that the leaving pods' claims do. So without
+            # permission to read claims, the volume of a pod that stays is also waited for if an evicted pod has a claim
+            # that needs no attachment, such as NFS.
+            max(0, len(unexplained) - leaving_count),
+            # A volume that has left the node's status is being detached, no matter which pod used it.
+            len(attached.keys() & _volumes_in_status(node).keys()),
+        )
+        return AttachedVolumes(tuple(sorted(attached.values())), may_stay, claim_error)
+
+    async def _volume_names(self, claim: ClaimKey, node: str) -> set[str]:
+        """Return the name of a claim's PersistentVolume, and the name that its VolumeAttachment has on this node."""
+        if claim not in self._names_by_claim:
+            client = self._finder.client
+            volume = read(await read_object(client, CLAIMS, *claim), "spec", "volumeName")
+            if not volume:
+                return set()  # the claim is not bound yet, so do not cache the result
+            csi: Any = read(await read_object(client, VOLUMES, None, volume), "spec", "csi") or {}
+            attachment = _attachment_name(csi.get("driver", ""), csi.get("volumeHandle", ""), node)
+            self._names_by_claim[claim] = {volume, attachment}
+        return self._names_by_claim[claim]
 
 
-def _in_status(node: Node) -> dict[str, str]:
-    """Return the volumes in a node's status, by the name that their attachment has."""
-    found = {}
+def _volumes_in_status(node: Node) -> dict[str, str]:
+    """Return the volume names in a node's `status.volumesAttached`, by the name of their VolumeAttachment."""
+    volumes = {}
     for volume in node.status.volumes_attached or ():
-        driver, _, handle = volume.name.removeprefix(_CSI).partition("^")
-        found[_attachment_name(driver, handle, node.metadata.name)] = volume.name
-    return found
+        driver, _, handle = volume.name.removeprefix(_CSI_PREFIX).partition("^")
+        volumes[_attachment_name(driver, handle, node.metadata.name)] = volume.name
+    return volumes
 
 
 def _attachment_name(driver: str, handle: str, node: str) -> str:
-    """As `getAttachmentName` in pkg/volume/csi of kubernetes/kubernetes, by which the kubelet finds it too."""
+    """Compute the name of a VolumeAttachment, as `getAttachmentName` in Kubernetes' pkg/volume/csi does."""
     return f"csi-{hashlib.sha256(f'{handle}{driver}{node}'.encode()).hexdigest()}"
-
-
-def _lasting(error: ApiError) -> ApiError:
-    """Return an error that says "no right" or "no such thing", and raise any other."""
-    if error.status not in (403, 404):
-        raise error
-    return error

@@ -1,10 +1,16 @@
-"""The informers of a drain. They only make it faster, so it goes on without those that the account may not have."""
+"""Start the informers of a drain. They only make it faster, so it continues without any that RBAC does not permit.
+
+An informer that gets 403 Forbidden retries forever, which would keep a `Manager` from becoming ready. So
+`OptionalWatch.start` first tries one list and one watch itself (`_find_permitted_version`), and creates the informers
+only if both succeed. Otherwise it logs what the permission would gain, and a later step tries again (`_on_failure`).
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -21,24 +27,38 @@ from informer.listerwatcher.protocol import ListOptions, WatchOptions
 
 _log = logging.getLogger("eviction.drain")
 
-
 _START_SECONDS: Final = 5.0
-_ASK_AGAIN_SECONDS: Final = 300.0
+"""How long a step waits for the first permission check, and then again for the informers to sync."""
+_RETRY_AFTER_TIMEOUT_SECONDS: Final = 60.0
+_RETRY_AFTER_FORBIDDEN_SECONDS: Final = 300.0
+_MAX_NODES_WATCHED_SEPARATELY: Final = 10
+
+
+def pod_field_selectors(nodes: Collection[str] | None, api_client: Any) -> list[str]:
+    """Return the pod informers' field selectors: one per node for a few nodes, or else one for all scheduled pods."""
+    # Each watch occupies a connection, so leave most of the client's pool free for other requests.
+    pool_size = getattr(getattr(api_client, "configuration", None), "connection_pool_maxsize", None) or math.inf
+    if nodes and len(nodes) <= min(_MAX_NODES_WATCHED_SEPARATELY, pool_size / 4):
+        return [f"spec.nodeName={node}" for node in sorted(nodes)]
+    return ["spec.nodeName!="]
 
 
 @define(eq=False)
-class Watch:
-    """The informers of one kind. They are made once the server has allowed a list and a watch.
-
-    An informer that is refused would try for ever, and keep a `Manager` from being ready.
+class OptionalWatch:
+    """The informers of one resource, which are created once the API server has permitted a list and a watch.
 
     Args:
-        factory: Where the informers come from.
-        versions: The resource; the first version that the server has counts.
-        field_selectors: One for each informer. They also keep these apart from the program's own informers of the kind.
-        decode: For the informers.
-        on_change: Their handler.
-        benefit: Completes the warning "with the right to list and watch them, …".
+        factory: Creates the informers.
+        versions: The resource in each supported API version. The first version that the API server serves is used.
+        field_selectors: One selector for each informer. A selector also keeps the factory from sharing the informer
+            with the rest of the program, whose informer of the same resource decodes objects differently.
+        decode: Decodes an object for the informers.
+        on_change: Handles the changes that the informers report.
+        benefit: The end of the warning "with the right to list and watch <resource>, ...".
+
+    Attributes:
+        informers: The informers. Empty until they have been created.
+        retry_at: When `start` may next try to create them. Infinity once they exist.
     """
 
     _factory: InformerFactory
@@ -48,67 +68,83 @@ class Watch:
     _on_change: Callable[[Change[Any]], None]
     _benefit: str
     informers: list[SharedInformer[Any]] = field(factory=list, init=False)
-    retry_at: float = field(default=float("-inf"), init=False)
+    retry_at: float = field(default=-math.inf, init=False)
     _failures: Failures = field(factory=Failures, init=False)
     _warned: bool = field(default=False, init=False)
     _lock: asyncio.Lock = field(factory=asyncio.Lock, init=False)
 
     @property
-    def live(self) -> bool:
-        """True while changes arrive."""
+    def is_live(self) -> bool:
+        """Whether the informers exist and are all receiving events."""
         return bool(self.informers) and all(informer.health.state == "live" for informer in self.informers)
 
     @property
-    def stumbled(self) -> bool:
-        """True after a first attempt that failed for another reason than a right, and is about to be repeated."""
-        soon = self.retry_at <= asyncio.get_running_loop().time() + 1
-        return soon and self._failures.count == 1 and not self._failures.refusals
+    def will_retry_shortly(self) -> bool:
+        """Whether the first attempt to start has failed with a transient error, and is retried within a second."""
+        if self._failures.count != 1 or self._failures.rejections:
+            return False
+        return self.retry_at <= asyncio.get_running_loop().time() + 1
 
     async def start(self) -> None:
-        """Make the informers if that is due, and give them a few seconds to sync."""
+        """Create the informers if an attempt is due, and wait a few seconds for them to sync."""
         clock = asyncio.get_running_loop().time
         if self._failures.last and self._lock.locked():
-            return  # only the first attempt holds up every node
+            return  # all nodes wait for the first attempt, but a retry delays only the node that makes it
         async with self._lock:
             if clock() < self.retry_at:
                 return
             try:
+                # Give a slow API server more time with each attempt.
                 async with asyncio.timeout(_START_SECONDS * (1 + min(self._failures.count, 3))):
-                    resource = await self._allowed_version()
+                    resource = await self._find_permitted_version()
             except (ApiError, TimeoutError) as error:
-                self.retry_at = clock() + self._failed(error)
+                self.retry_at = clock() + self._on_failure(error)
                 return
-            self.informers = [
-                self._factory.informer(resource, field_selector=selector, decode=self._decode)
-                for selector in self._field_selectors
-            ]
-            self.retry_at = float("inf")
-            handlers = [informer.add_stored_handler(self._on_change, "drain") for informer in self.informers]
-            with suppress(TimeoutError, SyncError):
-                async with asyncio.timeout(_START_SECONDS):
-                    for handler in handlers:
-                        await handler.wait_for_sync()
+            await self._create_informers(resource)
 
-    async def _allowed_version(self) -> Resource:
-        client = Client(self._factory.api_client, self._factory.on_unauthorized)
-        for resource in self._versions:
-            source = client.source(resource, self._field_selectors[0])
+    async def _create_informers(self, resource: Resource) -> None:
+        self.informers = [
+            self._factory.informer(resource, field_selector=selector, decode=self._decode)
+            for selector in self._field_selectors
+        ]
+        self.retry_at = math.inf
+        # The factory does not remove an informer that has a handler of this kind.
+        handlers = [informer.add_stored_handler(self._on_change, "drain") for informer in self.informers]
+        with suppress(TimeoutError, SyncError):  # the drain polls until the informers are live
+            async with asyncio.timeout(_START_SECONDS):
+                for handler in handlers:
+                    await handler.wait_for_sync()
+
+    async def _find_permitted_version(self) -> Resource:
+        """Return the first served version of the resource. Raise ApiError if it cannot be both listed and watched."""
+        *preferred, oldest = self._versions
+        for resource in preferred:
             try:
-                page = await source.list(ListOptions(limit=1))
-                async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=1)):
-                    break
+                await self._try_list_and_watch(resource)
             except ApiError as error:
-                if error.status != 404 or resource is self._versions[-1]:
+                if error.status != 404:  # 404 means that this version is not served, as for policy/v1 before 1.21
                     raise
-        return resource
+            else:
+                return resource
+        await self._try_list_and_watch(oldest)
+        return oldest
 
-    def _failed(self, error: ApiError | TimeoutError) -> float:
-        """Return the seconds until the next attempt."""
+    async def _try_list_and_watch(self, resource: Resource) -> None:
+        client = Client(self._factory.api_client, self._factory.on_unauthorized)
+        source = client.source(resource, self._field_selectors[0])
+        page = await source.list(ListOptions(limit=1))
+        async with source.watch(WatchOptions(resource_version=page.resource_version, timeout=1)):
+            pass
+
+    def _on_failure(self, error: ApiError | TimeoutError) -> float:
+        """Record a failed attempt to start, and return the seconds until the next attempt."""
         if isinstance(error, TimeoutError):
             self._failures.add(ApiError("no answer"))
-            return 60.0
+            return _RETRY_AFTER_TIMEOUT_SECONDS
         self._failures.add(error)
-        if self._failures.refusals and error.status != 401 and not self._warned:
+        if error.status == 401:
+            return self._failures.retry_in  # the credentials have expired, which says nothing about RBAC permissions
+        if self._failures.rejections and not self._warned:
             self._warned = True
             _log.warning("with the right to list and watch %s, %s (%s)", self._versions[0].plural, self._benefit, error)
-        return _ASK_AGAIN_SECONDS if self._failures.needs_human and error.status != 401 else self._failures.retry_in
+        return _RETRY_AFTER_FORBIDDEN_SECONDS if self._failures.needs_human else self._failures.retry_in

@@ -10,9 +10,10 @@ from hypothesis import strategies as st
 
 from eviction import PodRef
 from eviction.decide.budget import Budget
-from eviction.drains.decide.budget_queue import BudgetQueue, Claim, decide
+from eviction.drains.decide.attempts import Attempts
+from eviction.drains.decide.budget_queue import BudgetQueue, QueueEntry, decide
 from eviction.drains.decide.node_state import NodeState
-from eviction.drains.decide.pod_state import PENDING, Attempts, PodState, State
+from eviction.drains.decide.pod_state import PENDING, PodState, State
 
 NOW = 100.0
 RULES: Any = None
@@ -20,10 +21,10 @@ PODS = st.builds(
     PodState,
     pod=st.none(),
     ref=st.just(PodRef(name="web", namespace="default", uid="u")),
-    app=st.none(),
-    state=st.sampled_from([State.WAITING] * 4 + [State.ASKING, State.TERMINATING]),
+    workload=st.none(),
+    state=st.sampled_from([State.WAITING] * 4 + [State.EVICTING, State.TERMINATING]),
     retry_at=st.sampled_from([0, 0, 0, NOW + 1]),
-    attempts=st.builds(Attempts, answered_at=st.sampled_from([-math.inf, 50, 60])),
+    attempts=st.builds(Attempts, evaluated_at=st.sampled_from([-math.inf, 50, 60])),
 )
 
 
@@ -39,14 +40,14 @@ def test_any_queue(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
     """When nodes wait at a budget, it should give out no more than there is, in their order, and always name a next time."""
-    claims = {f"n{rank}": Claim(NodeState(f"n{rank}", RULES, rank), pods) for rank, pods in enumerate(nodes)}
-    queue = BudgetQueue(dict(reversed(claims.items())), probe_at, uncounted)
+    entries = {f"n{rank}": QueueEntry(NodeState(f"n{rank}", RULES, rank), pods) for rank, pods in enumerate(nodes)}
+    queue = BudgetQueue(dict(reversed(entries.items())), probe_at, uncounted)
     budget = Budget("default", "web", None, headroom, spares_unready=False, needs_all=needs_all, healthy=1)
     before = repr((queue, budget))
     decision = decide(queue, budget, NOW)
     assert repr((queue, budget)) == before
 
-    asked = [pod for pods in decision.ask.values() for pod in pods]
+    asked = [pod for pods in decision.evict.values() for pod in pods]
     waiting = [pod for pods in nodes for pod in pods if pod.state in PENDING and not pod.in_flight]
     in_flight = sum(pod.in_flight for pods in nodes for pod in pods)
     assert all(pod in waiting and pod.retry_at <= NOW for pod in asked)
@@ -55,8 +56,8 @@ def test_any_queue(
         for rank, pods in enumerate(nodes):
             ahead = sum(pod in waiting for earlier in nodes[:rank] for pod in earlier)
             ready = sum(pod in waiting and pod.retry_at <= NOW for pod in pods)
-            assert len(decision.ask.get(f"n{rank}", ())) == max(0, min(ready, room - ahead))
-    elif not (needs_all and all(pod.attempts.answered_at == -math.inf for pod in asked)):
+            assert len(decision.evict.get(f"n{rank}", ())) == max(0, min(ready, room - ahead))
+    elif not (needs_all and all(pod.attempts.evaluated_at == -math.inf for pod in asked)):
         assert len(asked) <= (probe_at <= NOW and not in_flight)
     if waiting and not asked and not in_flight:
         assert NOW < min([decision.recheck_at, *decision.due.values()]) < math.inf

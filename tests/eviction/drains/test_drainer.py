@@ -95,9 +95,10 @@ async def test_what_is_remembered(server: Simulation, drainer: Drainer, throttle
         case "forgotten":
             drainer.forget("n0")
     await asyncio.sleep(601 if end == "abandoned" else 6)
-    evictor, turns = drainer._evictor, drainer._evictor.turns
+    evictor, scheduler = drainer._evictor, drainer._evictor.scheduler
     assert not throttle.snapshot()
-    assert drainer._drains == evictor._keys == turns._groups == turns._unread == turns.queues == turns._timers == {}
+    assert drainer._drains == evictor._throttle_keys == {}
+    assert scheduler._groups == scheduler._reservations == scheduler.queues == scheduler._timers == {}
 
 
 async def step_later(drainer: Drainer, node: str) -> NodeProgress:

@@ -1,0 +1,275 @@
+"""Maintain one queue of nodes for each PodDisruptionBudget (PDB), and wake a node when one of its pods can be evicted.
+
+`budget_queue.decide` makes the decisions. This module keeps its input current, and calls it when the result may have
+changed:
+
+1. In each step, a node groups its evictable pods by PDB and joins the queues of those PDBs (`join`).
+2. The node then asks which of its pods to evict (`decide`).
+3. A queue is also decided between steps: when its PDB changes (`on_budget`), when a node leaves it, and when a timer
+   fires. Every node that gets an eviction is woken, so that its next step sends the request (`_dispatch`).
+
+A node whose pods have not been listed yet cannot join any queue. `reserve` keeps later nodes from overtaking it
+meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, TypeAlias
+
+from eviction.decide.budget import Budget, BudgetKey, unprotected
+from eviction.decide.pods import read
+from eviction.drains.decide.attempts import PATIENCE_SECONDS
+from eviction.drains.decide.budget_queue import BudgetQueue, Decision, QueueEntry, decide
+from eviction.drains.decide.known_budgets import KnownBudget, KnownBudgets
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.ordering import evictable
+from eviction.drains.decide.pod_state import PodState
+from eviction.drains.objects import last_state
+from eviction.metrics import EvictionMetrics
+from informer.core.changes import Added, Change, Updated
+
+PodGroups: TypeAlias = dict[BudgetKey | None, list[PodState]]
+"""The evictable pods of a node, grouped by the PDB at which they queue. Pods that do not queue are under None."""
+
+
+class _Reservation(NamedTuple):
+    """The place in all queues that is kept for a node whose pods have not been listed yet."""
+
+    rank: int
+    made_at: float
+
+
+class EvictionScheduler:
+    """Schedules the evictions of all nodes of a `Drainer`.
+
+    Args:
+        wake: Called with the name of a node that can evict a pod, or whose reported reasons have changed.
+        on_blocked: Called when pods begin to wait for a PDB that allows no disruption. It returns the number of seconds
+            until the first probe, which is an eviction that is sent although the PDB is expected to reject it.
+        on_unused: Called when no pod waits for a PDB any more.
+        metrics: Counts how often a blocking PDB began to allow disruptions again.
+    """
+
+    def __init__(
+        self,
+        *,
+        wake: Callable[[str], None],
+        on_blocked: Callable[[BudgetKey], float],
+        on_unused: Callable[[BudgetKey], None],
+        metrics: EvictionMetrics | None,
+    ) -> None:
+        self._wake = wake
+        self._on_blocked = on_blocked
+        self._on_unused = on_unused
+        self._metrics = metrics
+        self._loop = asyncio.get_running_loop()
+        self._budgets = KnownBudgets()
+        self._groups: dict[str, PodGroups] = {}  # by node name
+        self._reservations: dict[str, _Reservation] = {}  # by node name
+        self._timers: dict[BudgetKey, asyncio.TimerHandle] = {}
+        self.queues: dict[BudgetKey, BudgetQueue] = {}
+
+    def groups(self, state: NodeState) -> PodGroups:
+        """Return the pods of a node as `join` last grouped them."""
+        return self._groups.get(state.name, {})
+
+    def budget(self, key: BudgetKey) -> Budget | None:
+        """Return the current state of a PDB, or None if it is not known."""
+        known = self._budgets.get(key)
+        return None if known is None else known.budget
+
+    # ------------------------------------------------------------------ joining and leaving queues
+
+    def join(self, state: NodeState) -> None:
+        """Put each evictable pod of a node into the queue of its PDB, replacing the node's earlier entries."""
+        for pod in state.pending():
+            pod.set_budgets(self._protecting_budgets(pod))
+        groups: PodGroups = {}
+        for pod in evictable(state, self._loop.time()):
+            groups.setdefault(_queue_key(pod), []).append(pod)
+        self._replace_groups(state, groups)
+        self._end_reservation(state)
+
+    def reserve(self, state: NodeState) -> None:
+        """Keep the place of a node whose pods are not known. For a few seconds, later nodes get no disruptions."""
+        self._reservations.setdefault(state.name, _Reservation(state.rank, self._loop.time()))
+        self._replace_groups(state, {})
+
+    def leave(self, state: NodeState) -> None:
+        """Remove a node from all queues, so that the nodes behind it move up."""
+        self._replace_groups(state, {})
+        self._end_reservation(state)
+
+    def _protecting_budgets(self, pod: PodState) -> dict[str, str]:
+        """Return the names of the PDBs that must allow a pod's eviction, each with its `stuck_reason`."""
+        if unprotected(pod.ref):
+            return {}
+        selecting = self._budgets.selecting(pod.ref)
+        return {budget.name: stuck_reason for budget, stuck_reason in selecting if not budget.spares(pod.ref)}
+
+    def _replace_groups(self, state: NodeState, groups: PodGroups) -> None:
+        before = self._groups.pop(state.name, {})
+        if groups:
+            self._groups[state.name] = groups
+        for key, pods in groups.items():
+            if key is not None:
+                self._enter_queue(key, state, pods)
+        for key in before:
+            if key is not None and key not in groups:
+                self._leave_queue(key, state)
+
+    def _enter_queue(self, key: BudgetKey, state: NodeState, pods: list[PodState]) -> None:
+        queue = self.queues.get(key)
+        if queue is None:
+            queue = self.queues[key] = BudgetQueue()
+        elif state.name not in queue.entries and queue.first.rank > state.rank:
+            self._wake(queue.first.name)  # the previous head of the queue must now report that it waits for its turn
+        queue.entries[state.name] = QueueEntry(state, pods)
+
+    def _leave_queue(self, key: BudgetKey, state: NodeState) -> None:
+        queue = self.queues[key]
+        del queue.entries[state.name]
+        if not queue.entries:
+            del self.queues[key]
+            self._on_unused(key)
+        elif queue.first.rank > state.rank:
+            self._wake(queue.first.name)  # the new head of the queue must stop reporting that it waits for its turn
+        self._dispatch(key)
+
+    def _end_reservation(self, state: NodeState) -> None:
+        if self._reservations.pop(state.name, None) is not None:
+            for key in list(self.queues):
+                self._dispatch(key, stepping_node=state.name)
+
+    def _first_reserved_rank(self) -> float:
+        """Return the lowest rank that has an unexpired reservation, or infinity if there is none."""
+        cutoff = self._loop.time() - PATIENCE_SECONDS
+        return min((rank for rank, made_at in self._reservations.values() if made_at > cutoff), default=math.inf)
+
+    # ------------------------------------------------------------------ decisions
+
+    def decide(self, state: NodeState, key: BudgetKey | None) -> Decision:
+        """Decide which pods in one of a node's groups to evict now, and wake the other nodes that get an eviction."""
+        if key is not None:
+            return self._dispatch(key, stepping_node=state.name)
+        entry = QueueEntry(state, self.groups(state).get(None, ()))
+        return decide(BudgetQueue({state.name: entry}), None, self._loop.time())
+
+    def reason(self, state: NodeState, key: BudgetKey) -> str:
+        """Return why a PDB blocks the pods of a node. Return an empty string if only an eviction request can tell."""
+        known = self._budgets.get(key)
+        if known is None:
+            return ""
+        budget, stuck_reason = known
+        if stuck_reason:
+            return stuck_reason
+        if self._waits_behind_another_node(state, key, budget):
+            return f"disruption budget {budget.name} allows no disruption on this node yet: waits for its turn"
+        if budget.headroom is None:
+            return ""
+        return f"disruption budget {budget.name} allows no disruption until another of its pods is ready"
+
+    def _waits_behind_another_node(self, state: NodeState, key: BudgetKey, budget: Budget) -> bool:
+        if self.queues[key].first is not state:
+            return True
+        # The node is first in this queue, but the allowed disruptions may be reserved for a node that is not listed
+        # yet.
+        return bool(budget.headroom) and self._first_reserved_rank() < state.rank
+
+    def _dispatch(self, key: BudgetKey, *, stepping_node: str = "") -> Decision:
+        """Decide a queue, wake the nodes that get an eviction, and set a timer for when the decision may change.
+
+        Args:
+            key: The PDB whose queue is decided.
+            stepping_node: The node whose step is running. It is not woken, because it acts on the result itself.
+        """
+        if timer := self._timers.pop(key, None):
+            timer.cancel()
+        queue = self.queues.get(key)
+        budget = self.budget(key)
+        if queue is None or budget is None:
+            return Decision()
+
+        now = self._loop.time()
+        if budget.headroom == 0 and queue.probe_at is None:
+            queue.probe_at = now + self._on_blocked(key)
+        decision = decide(queue, budget, now, unlisted_rank=self._first_reserved_rank())
+
+        changes_at = min([decision.recheck_at, *decision.due.values()])
+        if changes_at < math.inf:
+            self._timers[key] = self._loop.call_at(changes_at, self._dispatch, key)
+        for node in decision.evict:
+            if node != stepping_node:
+                self._wake(node)
+        return decision
+
+    # ------------------------------------------------------------------ changes to PDBs
+
+    def on_budget(self, change: Change[dict[str, Any]], api_version: str) -> None:
+        """Apply a change from the PDB informer.
+
+        A quarantined PDB is treated like a deleted PDB. That is safe, because the API server still enforces it.
+        """
+        raw = last_state(change)
+        if raw is None:
+            return
+        key = (raw["metadata"]["namespace"], raw["metadata"]["name"])
+        before = self._budgets.remove(key)
+        after = None
+        if isinstance(change, Added | Updated):
+            after = KnownBudget.read(raw, api_version)
+            self._budgets.add(after)
+            self._on_status(key, after.budget, read(raw, "status", "disruptedPods") or ())
+
+        if before is None or after is None or _may_protect_other_pods(change, before.budget, after.budget):
+            self._wake_nodes_to_regroup(key, after)
+        elif before.stuck_reason != after.stuck_reason and key in self.queues:
+            for node in list(self.queues[key].entries):  # every waiting node reports this reason
+                self._wake(node)
+        else:
+            self._dispatch(key)
+
+    def _on_status(self, key: BudgetKey, budget: Budget, disrupted_pods: Iterable[str]) -> None:
+        queue = self.queues.get(key)
+        if queue is None:
+            return
+        for name in disrupted_pods:
+            queue.uncounted.pop(name, None)  # `disruptionsAllowed` now accounts for this eviction
+        has_unblocked = bool(budget.headroom) and queue.probe_at is not None
+        if has_unblocked and self._metrics is not None:
+            self._metrics.released(key)
+
+    def _wake_nodes_to_regroup(self, key: BudgetKey, current: KnownBudget | None) -> None:
+        """Wake the nodes with a pod that a PDB protected before its change, or selects now."""
+        namespace, name = key
+
+        def is_affected(pod: PodState) -> bool:
+            if pod.ref.namespace != namespace:
+                return False
+            if name in pod.budgets:
+                return True
+            return current is not None and bool(current.budget.selects(pod.ref))
+
+        for node, groups in list(self._groups.items()):
+            if any(is_affected(pod) for pods in groups.values() for pod in pods):
+                self._wake(node)
+
+
+def _queue_key(pod: PodState) -> BudgetKey | None:
+    """Return the PDB in whose queue a pod waits, or None if its eviction is sent without queueing."""
+    if len(pod.budgets) != 1:
+        return None  # with several PDBs, the API server rejects the eviction, and that response is what gets reported
+    if pod.attempts.rejected_by_webhook:
+        return None  # the pod waits for the webhook, and must not keep other pods from using the PDB meanwhile
+    (name,) = pod.budgets
+    return pod.ref.namespace, name
+
+
+def _may_protect_other_pods(change: Change[dict[str, Any]], before: Budget, after: Budget) -> bool:
+    """Return whether a change to a PDB can alter the set of pods that need its permission to be evicted."""
+    if not isinstance(change, Updated) or read(change.old, "spec") != read(change.new, "spec"):
+        return True
+    return before.spares_unready != after.spares_unready

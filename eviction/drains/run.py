@@ -1,0 +1,254 @@
+"""Carry out one call of `drain`, by calling the steps of a `Drainer` in a loop.
+
+1. Cordon all nodes before the first eviction, so that no replacement pod lands on a node that is drained later
+   (`_cordon`).
+2. Run one task for each node, at most `parallel` at a time. A task calls `Drainer.step`, reports the result, and sleeps
+   until the step's requeue is due or the `Drainer` wakes it (`_drain_node`).
+3. A pod that tolerates the cordon can land on a node after that node has finished. So list the pods of the nodes that
+   finished early once more, and repeat step 2 for each node that has a new pod (`_nodes_with_new_pods`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import itertools
+import logging
+import math
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from eviction.decide.deadline import Deadline
+from eviction.decide.requeue import Requeue
+from eviction.drains.decide.node_state import NodeState
+from eviction.drains.decide.options import DrainOptions
+from eviction.drains.drainer import BYPASS_WARNING, Drainer
+from eviction.drains.dry_run import DryRun
+from eviction.drains.progress import NO_SUCH_NODE, NodeProgress, timed_out
+from eviction.drains.send import requests
+from eviction.drains.send.requests import REQUESTS_AT_ONCE, Client, run_all
+from informer.core.errors import ApiError, is_gone
+from informer.core.timers import EARLY
+from informer.informers.factory import InformerFactory
+
+_log = logging.getLogger("eviction.drain")
+
+_REMINDER_SECONDS: Final = 60.0
+"""Without `on_progress`, an unchanged state is logged again at this interval."""
+_MAX_REPEATS: Final = 3
+"""How often the drain goes back to nodes that have received a new pod after they were drained."""
+_CORDON_RETRY_SECONDS: Final = 15.0
+"""How long a failing cordon is retried while the API server is otherwise working. All other nodes wait for it."""
+
+
+@define
+class DrainRun:
+    """The state of one call of `drain`.
+
+    Attributes:
+        client: Sends the requests that the `Drainer` does not send.
+        options: The validated options of the drain.
+        deadline: When the whole call times out.
+        on_progress: The `drain` argument of that name.
+        on_cordon: The `drain` argument of that name.
+        latest: The last reported progress of each node, by name.
+    """
+
+    client: Client
+    options: DrainOptions
+    deadline: Deadline
+    on_progress: Callable[[NodeProgress], object] | None
+    on_cordon: Callable[[str], object] | None
+    latest: dict[str, NodeProgress] = field(factory=dict)
+    _cordoned: set[str] = field(factory=set)  # the nodes that are known to be cordoned, by this call or by someone else
+    _announced: set[str] = field(factory=set)  # the nodes that `on_cordon` has been called for
+    _wakeups: defaultdict[str, asyncio.Event] = field(factory=lambda: defaultdict(asyncio.Event))
+    _logged_at: dict[str, float] = field(factory=dict)
+    _request_slots: asyncio.Semaphore = field(factory=lambda: asyncio.Semaphore(REQUESTS_AT_ONCE))
+
+    async def dry_run(self, names: list[str]) -> None:
+        """Report what a drain of each node would do."""
+        if self.options.disable_eviction:
+            _log.warning(BYPASS_WARNING)
+        dry_run = DryRun(self.client, self.options, self.deadline, self._attempt)
+
+        async def report(name: str) -> None:
+            await self._report(await dry_run.report(name))
+
+        await run_all(map(report, names))
+
+    async def drain(self, names: list[str], parallel: int, drainer_arguments: dict[str, Any]) -> None:
+        """Cordon and drain the nodes. The results are left in `latest`."""
+        async with InformerFactory(self.client.api) as factory:
+            drainer = Drainer(factory, wake=lambda name: self._wakeups[name].set(), nodes=names, **drainer_arguments)
+            await run_all(map(self._cordon, names))
+            drainer._take_over(self._cordoned, before_cordon=self._announce_cordon)  # noqa: SLF001 - not for users
+            try:
+                await self._drain_cordoned_nodes(drainer, names, asyncio.Semaphore(parallel))
+            finally:
+                for name in names:
+                    drainer.forget(name)
+
+    # ------------------------------------------------------------------ cordoning
+
+    async def _cordon(self, name: str) -> None:
+        """Cordon a node and add it to `_cordoned`, or report the node as failed. Transient errors are retried."""
+        clock = asyncio.get_running_loop().time
+        failures = requests.Failures()
+        give_up_at = math.inf
+        while error := await self._attempt(partial(self._cordon_once, name)):
+            failures.add(error)
+            if await self._is_outage_to_wait_for():
+                give_up_at = math.inf
+            else:
+                give_up_at = min(give_up_at, clock() + _CORDON_RETRY_SECONDS)
+
+            if is_gone(error, name):
+                progress = NodeProgress(name, failed=True, problem=NO_SUCH_NODE)
+            else:
+                failed = failures.needs_human or clock() >= give_up_at
+                progress = NodeProgress(name, failed=failed, problem=f"not cordoned: {error}")
+            await self._report(progress)
+            if progress.failed:
+                return
+
+            await asyncio.sleep(self.deadline.clamp(Requeue.after(failures.retry_in)).delay or 0)
+            if self.deadline.expired:
+                await self._report(timed_out(progress))
+                return
+        self._cordoned.add(name)
+
+    async def _cordon_once(self, name: str) -> None:
+        node, _ = await requests.read_node(self.client, name)
+        if not node.spec.unschedulable:
+            self._announce_cordon(name)
+            await requests.set_cordoned(self.client, name, cordoned=True)
+
+    def _announce_cordon(self, name: str) -> None:
+        if self.on_cordon is not None and name not in self._announced:
+            self._announced.add(name)
+            self.on_cordon(name)
+
+    async def _is_outage_to_wait_for(self) -> bool:
+        """Return whether a failed cordon may be retried until the deadline, because other nodes are affected too."""
+        if self.deadline.remaining() is None:
+            return False  # without a deadline, the drain could hang forever
+        if not self._cordoned:
+            return True
+        # Test the API server with a node for which the same requests have already succeeded.
+        return await self._attempt(partial(self._cordon_once, min(self._cordoned))) is not None
+
+    # ------------------------------------------------------------------ draining
+
+    async def _drain_cordoned_nodes(self, drainer: Drainer, names: list[str], node_slots: asyncio.Semaphore) -> None:
+        finish_order: list[str] = []
+
+        async def drain_one(name: str) -> None:
+            await self._drain_when_slot_is_free(drainer, name, node_slots)
+            finish_order.append(name)
+
+        to_drain = [name for name in names if name in self._cordoned]
+        await run_all(map(drain_one, to_drain))
+        for _ in range(_MAX_REPEATS):
+            if not to_drain:
+                return
+            # The node that finished last has only just been listed.
+            finished_early = [name for name in names if self.latest[name].done and name != finish_order[-1]]
+            to_drain = await self._nodes_with_new_pods(finished_early)
+            await run_all(map(drain_one, to_drain))
+
+    async def _drain_when_slot_is_free(self, drainer: Drainer, name: str, node_slots: asyncio.Semaphore) -> None:
+        evicted_before = self.latest[name].evicted if name in self.latest else ()
+        progress = NodeProgress(name, evicted=evicted_before)
+        if node_slots.locked():
+            progress = evolve(progress, problem="cordoned, waits for its turn")
+            await self._report(progress)
+        async with node_slots:
+            await self._drain_node(drainer, progress)
+        if not self.latest[name].done:
+            drainer.forget(name)  # give its place in the PDB queues to the other nodes
+
+    async def _drain_node(self, drainer: Drainer, progress: NodeProgress) -> None:
+        """Run steps until the node is drained or has failed. `progress` is the node's state before the first step."""
+        name = progress.node
+        evicted_before = progress.evicted
+        wakeup = self._wakeups[name]
+
+        def with_earlier_evictions(report: NodeProgress) -> NodeProgress:
+            """Add the pods that were evicted in an earlier round, which the `Drainer` has forgotten."""
+            forgotten = [key for key in evicted_before if key not in report.evicted]
+            return evolve(report, evicted=(*forgotten, *report.evicted))
+
+        while not self.deadline.expired:
+            wakeup.clear()
+            try:
+                progress = with_earlier_evictions(await drainer.step(name, deadline=self.deadline))
+            except asyncio.CancelledError:
+                # Tell the caller about the evictions that the interrupted step had already sent.
+                if unreported := drainer._report_interrupted(name):  # noqa: SLF001 - not for users
+                    await self._report(with_earlier_evictions(unreported))
+                raise
+            await self._report(progress)
+            if progress.done or progress.failed:
+                return
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(progress.requeue.delay or 0, self._seconds_until_reminder(name))):
+                    await wakeup.wait()
+        await self._report(timed_out(progress, strict=self.options.strict))
+
+    async def _nodes_with_new_pods(self, names: list[str]) -> list[str]:
+        return list(itertools.compress(names, await run_all(map(self._has_new_pod, names))))
+
+    async def _has_new_pod(self, name: str) -> bool:
+        """Return whether a drained node now has a pod that has to leave and that its report does not mention."""
+        state = NodeState(name, self.options)
+        report = self.latest[name]
+        now = 0.0  # this state is used for a single list, so its clock can start anywhere
+
+        async def read() -> None:
+            node, server_time = await requests.read_node(self.client, name)
+            if not node.spec.unschedulable:
+                return  # the caller has put the node back into service, so it must not be drained again
+            listed = await requests.list_pods(self.client, name)
+            state.on_list(node, listed, now, server_ahead_seconds=server_time - now)
+
+        await self._attempt(read)  # if this fails, the node's report stands
+        present = {pod.ref.key for pod in state.pending() + state.leaving(now)} | state.unreadable.keys()
+        return not present <= {*report.left, *report.unconfirmed, *report.skipped}
+
+    # ------------------------------------------------------------------ requests and reports
+
+    async def _attempt(self, send: Callable[[], Awaitable[None]]) -> ApiError | None:
+        """Run a function that sends requests, within the deadline. Return its error, or None if it succeeded."""
+        try:
+            async with asyncio.timeout(self.deadline.remaining()), self._request_slots:
+                await send()
+        except TimeoutError:
+            return ApiError("no answer before the drain's timeout")
+        except ApiError as error:
+            return error
+        return None
+
+    async def _report(self, progress: NodeProgress) -> None:
+        """Store a node's progress. If it has changed, pass it to `on_progress`, or log it if that is None."""
+        name = progress.node
+        before = self.latest.get(name)
+        self.latest[name] = progress
+        if self.on_progress is None:
+            has_new_message = before is None or before.message != progress.message
+            if has_new_message or self._seconds_until_reminder(name) < EARLY:
+                self._logged_at[name] = asyncio.get_running_loop().time()
+                _log.info("%s", progress.message)
+        elif before != progress:
+            returned = self.on_progress(progress)
+            if inspect.isawaitable(returned):
+                await returned
+
+    def _seconds_until_reminder(self, name: str) -> float:
+        now = asyncio.get_running_loop().time()
+        return self._logged_at.get(name, now) + _REMINDER_SECONDS - now
