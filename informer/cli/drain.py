@@ -1,4 +1,9 @@
-"""`drain`: a thin layer over `eviction.drain`."""
+"""The `drain` command, a thin layer over `eviction.drain`.
+
+1. Find the nodes by their labels (`_selected`), or check that all named nodes exist (`_all_exist`).
+2. Drain them, and show the progress (`_drain`).
+3. Print the result and how to undo the command's own cordons, even after Ctrl-C or SIGTERM (`_finish`).
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ _LAST_LOOK_SECONDS: Final = 3.0
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Drain the nodes; returns the exit code."""
+    """Run the command, and return its exit code."""
     with _cancelled_by_sigterm() as terminated:
         try:
             return await _run(options)
@@ -50,14 +55,11 @@ async def _run(options: argparse.Namespace) -> int:
     except ValueError as error:
         raise CommandError(one_line(error)) from None
     async with connect(options.kubeconfig, options.context) as api:
-        client, cluster = Client(api, request_seconds=options.request_timeout or None), cluster_name(api)
+        client = Client(api, request_seconds=options.request_timeout or None)
+        cluster = cluster_name(api)
         if options.selector is not None:
             nodes = await _selected(client, options.selector, cluster)
-        what = "dry run on" if options.dry_run else "draining"
-        note = f"{what} {count(len(nodes), 'node')} of {cluster}"
-        print(note if nodes else f"no node of {cluster} has these labels; nothing is drained", file=sys.stderr)
-        if options.namespace:
-            print("warning: -n changes nothing; a drain takes the pods of all namespaces", file=sys.stderr)
+        _announce(nodes, cluster, options)
         display = _display(options, nodes)
         our_cordons: set[str] = set()
         try:
@@ -69,25 +71,42 @@ async def _run(options: argparse.Namespace) -> int:
         return await _finish(client, nodes, options, display, our_cordons, interrupted=False)
 
 
+def _announce(nodes: list[str], cluster: str, options: argparse.Namespace) -> None:
+    """Name the cluster before anything changes, so that the user can still interrupt a drain of the wrong one."""
+    if nodes:
+        action = "dry run on" if options.dry_run else "draining"
+        print(f"{action} {count(len(nodes), 'node')} of {cluster}", file=sys.stderr)
+    else:
+        print(f"no node of {cluster} has these labels; nothing is drained", file=sys.stderr)
+    if options.namespace:
+        print("warning: -n changes nothing; a drain takes the pods of all namespaces", file=sys.stderr)
+
+
 async def _drain(
     client: Client, nodes: list[str], options: argparse.Namespace, display: Lines, our_cordons: set[str]
 ) -> None:
+    """Call `eviction.drain` with the command's options. The results are left in `display`."""
     clock = asyncio.get_running_loop().time
     ends_at = clock() + options.timeout if options.timeout else None
 
     def on_progress(state: NodeProgress) -> None:
-        # kubectl's dry run on the client asks no budget, so scripts do not expect one to fail it.
-        excused = options.dry_run == "client" and state.timed_out and not options.strict
-        display.update(evolve(state, failed=False, timed_out=False) if excused else state)
+        # kubectl's --dry-run=client does not check PDBs, so existing scripts do not expect a PDB to make it fail.
+        ignores_budgets = options.dry_run == "client" and not options.strict
+        if ignores_budgets and state.timed_out:
+            state = evolve(state, failed=False, timed_out=False)
+        display.update(state)
 
+    # With a single name, the drain's own check is enough: it cannot cordon one node before it finds another one
+    # missing.
+    has_several_names = options.selector is None and len(nodes) > 1
     try:
-        if options.selector is None and len(nodes) > 1 and not await _all_exist(client, nodes, display, ends_at):
+        if has_several_names and not await _all_exist(client, nodes, display, ends_at):
             return
-        with suppress(DrainError):  # the display has the last state of each node
+        with suppress(DrainError):  # `_finish` reports the failure from the states in the display
             await drain(
                 client.api,
                 nodes,
-                timeout=None if ends_at is None else max(ends_at - clock(), 1e-3),  # 0 would be no limit
+                timeout=None if ends_at is None else max(ends_at - clock(), 1e-3),  # 0 would mean no limit
                 force=options.force,
                 delete_emptydir_data=options.delete_emptydir_data,
                 ignore_daemonsets=options.ignore_daemonsets,
@@ -99,7 +118,8 @@ async def _drain(
                 dry_run=bool(options.dry_run),
                 on_progress=on_progress,
                 on_cordon=our_cordons.add,
-                # kubectl's dry run on the server asks again until its time is up, and then fails.
+                # kubectl's --dry-run=server retries rejected evictions until its timeout and then fails, as `strict`
+                # does.
                 strict=options.strict or (options.dry_run == "server" and ends_at is not None),
                 parallel=options.parallel,
                 critical_last=options.critical_last,
@@ -113,13 +133,17 @@ async def _drain(
 
 
 async def _all_exist(client: Client, nodes: list[str], display: Lines, ends_at: float | None) -> bool:
-    """Report wrong names before anything changes, as kubectl does. In `--force false`, the second word is such a name."""
+    """Return whether the drain may begin, and mark each node that does not exist as failed in the display.
+
+    As in kubectl, a wrong name must be found before any node is cordoned. It can be a mistyped flag value: in
+    `--force false`, the word `false` is a node name, and `--force` is switched on.
+    """
     try:
         async with asyncio.timeout_at(ends_at):
             found = await _read_nodes(client, nodes, {})
     except TimeoutError:
         failed = [timed_out(NodeProgress(name, problem="not begun")) for name in nodes]
-    else:  # other errors are left to the drain, which tries again
+    else:  # errors other than NotFound are left to the drain, which retries them
         failed = [NodeProgress(name, failed=True, problem=NO_SUCH_NODE) for name in found if found[name] is None]
     for progress in failed:
         display.update(progress)
@@ -127,10 +151,13 @@ async def _all_exist(client: Client, nodes: list[str], display: Lines, ends_at: 
 
 
 async def _read_nodes(client: Client, names: Sequence[str], found: dict[str, Node | None]) -> dict[str, Node | None]:
-    """Add each node to `found` as its answer comes: None if it does not exist, and nothing after another error."""
+    """Read nodes into `found`, and return it. A missing node is stored as None, and a failed read stores nothing.
+
+    The caller passes the dict in, so that it keeps the partial results if it cancels this call.
+    """
     slots = asyncio.Semaphore(REQUESTS_AT_ONCE)
 
-    async def look(name: str) -> None:
+    async def read_one(name: str) -> None:
         try:
             async with slots:
                 found[name], _ = await read_node(client, name)
@@ -138,11 +165,12 @@ async def _read_nodes(client: Client, names: Sequence[str], found: dict[str, Nod
             if is_gone(error, name):
                 found[name] = None
 
-    await run_all(map(look, names))
+    await run_all(map(read_one, names))
     return found
 
 
 async def _selected(client: Client, selector: str, cluster: str) -> list[str]:
+    """Return the names of the nodes that match a label selector."""
     try:
         return [node.name async for node in list_objects(client, NODES, label_selector=selector)]
     except ApiError as error:
@@ -153,9 +181,11 @@ async def _selected(client: Client, selector: str, cluster: str) -> list[str]:
 
 def _display(options: argparse.Namespace, nodes: list[str]) -> Lines:
     if options.output == "json":
-        return Lines(sys.stderr, nodes)
-    live = sys.stdout.isatty() and os.environ.get("TERM") != "dumb" and not (options.verbose or options.dry_run)
-    return LiveLines(sys.stdout, nodes) if live else Lines(sys.stdout, nodes)
+        return Lines(sys.stderr, nodes)  # stdout is reserved for the JSON document
+    if options.verbose or options.dry_run:
+        return Lines(sys.stdout, nodes)  # log lines would corrupt a live display, and a dry run has no progress to show
+    is_terminal = sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
+    return LiveLines(sys.stdout, nodes) if is_terminal else Lines(sys.stdout, nodes)
 
 
 async def _finish(
@@ -167,7 +197,7 @@ async def _finish(
     *,
     interrupted: bool,
 ) -> int:
-    """Say what is not drained and what stays cordoned; returns the exit code."""
+    """Print which nodes were not drained and which remain cordoned, and return the exit code."""
     states = display.states
     done = all(state.done for state in states)
     if options.output == "json":
@@ -216,6 +246,7 @@ async def _what_stays_cordoned(
 
 
 def _document(state: NodeProgress) -> dict[str, object]:
+    """Return a node's entry in the output of `-o json`."""
     return {
         "name": state.node,
         "drained": state.done,
@@ -234,13 +265,14 @@ def _document(state: NodeProgress) -> dict[str, object]:
 
 @contextmanager
 def _warnings_on(display: Lines, *, enabled: bool) -> Iterator[None]:
-    """Show the warnings of a drain, such as about a missing right."""
+    """Print the drain's logged warnings, such as a missing RBAC permission, through the display."""
 
     class Handler(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             display.say(f"warning: {record.getMessage()}", sys.stderr)
 
-    logger, handler = logging.getLogger("eviction.drain"), Handler(logging.WARNING)
+    logger = logging.getLogger("eviction.drain")
+    handler = Handler(logging.WARNING)
     if enabled:
         logger.addHandler(handler)
     try:
@@ -251,19 +283,25 @@ def _warnings_on(display: Lines, *, enabled: bool) -> Iterator[None]:
 
 @contextmanager
 def _cancelled_by_sigterm() -> Iterator[list[int]]:
-    """Let SIGTERM, as from `timeout` or a CI job, end the drain as Ctrl-C does. Yields the signals that have come."""
-    loop, task, came = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
+    """Make SIGTERM cancel the current task as Ctrl-C does, and yield a list that collects the received signals.
+
+    The `timeout` utility and CI systems stop a command with SIGTERM, and the user still needs to learn which nodes
+    are cordoned.
+    """
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
     assert task is not None
+    received: list[int] = []
 
     def on_signal(number: int, _frame: object) -> None:
-        came.append(number)
+        received.append(number)
         loop.call_soon_threadsafe(task.cancel)
 
     if threading.current_thread() is not threading.main_thread():
-        yield came
+        yield received  # Python allows signal handlers only in the main thread
         return
     before = signal.signal(signal.SIGTERM, on_signal)
     try:
-        yield came
+        yield received
     finally:
         signal.signal(signal.SIGTERM, before)

@@ -1,4 +1,4 @@
-"""The options of `drain`. Those that kubectl has are spelled as there, and take the same values."""
+"""Parse the options of the `drain` command. Options that kubectl also has use the same spelling and the same values."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _DRY_RUNS: Final = {word: "client" if value else "" for word, value in _BOOLEANS
     "client": "client",
     "server": "server",
 }
-_OF_A_KUBECONFIG: Final = re.compile(
+_CONNECTION_FLAG: Final = re.compile(
     r"-s|--(server|token|user|cluster|as|as-group|as-uid|username|password|insecure-skip-tls-verify"
     r"|certificate-authority|client-certificate|client-key|tls-server-name)"
 )
@@ -38,19 +38,19 @@ _LEVEL: Final = re.compile(r"(?:-v=?|--v=)(\d+)")
 
 
 def add_options(drain: argparse.ArgumentParser) -> None:
-    """Add the options to the parser of the command."""
+    """Add the options of the `drain` command to its parser."""
     drain.add_argument("nodes", nargs="*", metavar="NODE", help="nodes that share a budget are emptied in this order")
-    _add_those_of_kubectl(drain.add_argument_group("as in kubectl"))
-    _add_our_own(drain.add_argument_group("beyond kubectl"))
+    _add_kubectl_options(drain.add_argument_group("as in kubectl"))
+    _add_other_options(drain.add_argument_group("beyond kubectl"))
 
 
-def _add_those_of_kubectl(group: argparse._ArgumentGroup) -> None:
+def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
     add("-l", "--selector", metavar="LABELS", help="drain the nodes with these labels")
     add("--timeout", type=_duration, default=0, metavar="TIME", help="for all nodes, such as 10m (default: no limit)")
     _switch(group, "--force", "also evict pods without a controller; nothing creates them again")
     _switch(group, "--delete-emptydir-data", "also evict pods with an emptyDir volume; its data is lost")
-    _switch(group, "--delete-local-data", argparse.SUPPRESS, dest="delete_emptydir_data")  # its name in old scripts
+    _switch(group, "--delete-local-data", argparse.SUPPRESS, dest="delete_emptydir_data")  # kubectl's former name
     _switch(group, "--ignore-daemonsets", "go on although the node has pods of DaemonSets; they stay")
     add("--pod-selector", type=_selector, default="", metavar="LABELS", help="evict only these pods")
     add(
@@ -79,12 +79,13 @@ def _add_those_of_kubectl(group: argparse._ArgumentGroup) -> None:
     add("--context", help="of the kubeconfig; default: its current one")
     add("--request-timeout", type=_seconds, default=0, metavar="TIME", help="for one request, which is then repeated")
     add("-v", "--verbose", action="store_true", help="also show the library's own log on stderr; so does a level, -v=2")
-    add("-n", "--namespace", help=argparse.SUPPRESS)  # these three change nothing about kubectl's drain either
+    # The next three flags are accepted and ignored, because they do not affect the result of kubectl's drain either.
+    add("-n", "--namespace", help=argparse.SUPPRESS)
     add("--chunk-size", type=int, help=argparse.SUPPRESS)
     add("--cache-dir", help=argparse.SUPPRESS)
 
 
-def _add_our_own(group: argparse._ArgumentGroup) -> None:
+def _add_other_options(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
     _switch(group, "--strict", "fail if a volume stays attached, a pod has come back, or its end is not confirmed")
     add("--parallel", type=_count, default=0, metavar="N", help="nodes at a time (default: all)")
@@ -105,7 +106,11 @@ def _switch(
     values: Mapping[str, object] = _BOOLEANS,
     dest: str | None = None,
 ) -> None:
-    """Add a flag that takes `--force=false` as in kubectl, but never the next word, which argparse would."""
+    """Add a boolean flag that accepts `--force` and `--force=false`, but does not consume the following word.
+
+    That is how kubectl parses it. An optional value in argparse would consume the node name in `--force node-1`, so
+    each `--flag=value` spelling is registered as a hidden flag of its own.
+    """
     text += "; =false turns it off" if default else ""
     name = group.add_argument(
         flag, dest=dest, action="store_const", const=values["true"], default=default, help=text
@@ -115,56 +120,82 @@ def _switch(
 
 
 def for_argparse(arguments: Sequence[str]) -> list[str]:
-    """Rewrite what kubectl takes and argparse cannot: flags before `drain`, and a level for `-v`. Other commands stay as they are."""
+    """Rewrite two forms that kubectl accepts and argparse does not: flags before `drain`, and a level after `-v`.
+
+    The arguments of any other command are returned unchanged.
+    """
     words: list[str] = []
     for word in arguments:
-        if word.isdecimal() and words and words[-1] in ("-v", "--v"):
-            words[-1] += f"={word}"
+        follows_v_flag = bool(words) and words[-1] in ("-v", "--v")
+        if follows_v_flag and word.isdecimal():
+            words[-1] += f"={word}"  # join `-v 2`, so that the level is not taken for a node name
         else:
             words.append(word)
-    if (place := _place_of_command(words)) is None or words[place] != "drain":
+    index = _index_of_command(words)
+    if index is None or words[index] != "drain":
         return list(arguments)
-    rewritten = [words.pop(place)]
+
+    rewritten = [words.pop(index)]
     for word in words:
         level = _LEVEL.fullmatch(word)
-        rewritten += [word] if level is None else ["-v"] if level[1].strip("0") else []
+        if level is None:
+            rewritten.append(word)
+        elif level[1].strip("0"):  # any level above 0 means verbose
+            rewritten.append("-v")
     return rewritten
 
 
-def _place_of_command(words: Sequence[str]) -> int | None:
-    """Return the index of the first word that is neither a flag nor the value of one, as in `--context drain`."""
-    place = 0
-    while place < len(words) and words[place].startswith("-"):
-        flag = words[place]
-        alone = flag in ("-v", "--verbose", "-h", "--help", "--version", "--insecure-skip-tls-verify")
-        place += 1 if alone or "=" in flag or (len(flag) > 2 and not flag.startswith("--")) else 2
-    return place if place < len(words) else None
+def _index_of_command(words: Sequence[str]) -> int | None:
+    """Return the index of the first word that is neither a flag nor a flag's value, or None if there is none."""
+    index = 0
+    while index < len(words) and words[index].startswith("-"):
+        index += 2 if _takes_next_word(words[index]) else 1
+    return index if index < len(words) else None
+
+
+def _takes_next_word(flag: str) -> bool:
+    """Return whether the word after one of kubectl's global flags is that flag's value."""
+    if flag in ("-v", "--verbose", "-h", "--help", "--version", "--insecure-skip-tls-verify"):
+        return False
+    if "=" in flag:
+        return False
+    has_attached_value = len(flag) > 2 and not flag.startswith("--")  # as in `-nprod`
+    return not has_attached_value
 
 
 def mistake(options: argparse.Namespace, rest: list[str]) -> str:
-    """Add the names that argparse has left over to `options.nodes`, and return what is wrong; empty if nothing is."""
+    """Add the node names that argparse left unparsed to `options.nodes`. Return a usage error, or an empty string."""
     for word in rest:
         if word.startswith("-") and word != "--":
-            flag = word.partition("=")[0] if word.startswith("--") else word[:2]  # its value may be a secret
-            fix = ": put it into a kubeconfig, and name that with --kubeconfig"
-            return f"drain does not take {flag}{fix if _OF_A_KUBECONFIG.fullmatch(flag) else ''}"
+            return _unknown_flag(word)
     options.nodes = [_node(word) for word in (*options.nodes, *rest) if word != "--"]
-    if options.nodes and options.selector == "":  # a script's empty variable
-        options.selector = None
+    if options.nodes and options.selector == "":
+        options.selector = None  # a script has passed `-l "$LABELS"` with an empty variable, which kubectl ignores
     if bool(options.nodes) == (options.selector is not None):
         return "drain needs either the names of nodes, or -l with their labels"
-    if options.selector is not None:
-        if not options.selector.strip():
-            return "-l is empty, and would select every node"
-        try:
-            _selector(options.selector)
-        except argparse.ArgumentTypeError as error:
-            return f"argument -l: {error}"
+    return "" if options.selector is None else _node_selector_mistake(options.selector)
+
+
+def _unknown_flag(word: str) -> str:
+    """Return the error for an unsupported flag. It omits the flag's value, which may be a secret such as a token."""
+    flag = word.partition("=")[0] if word.startswith("--") else word[:2]
+    if _CONNECTION_FLAG.fullmatch(flag):
+        return f"drain does not take {flag}: put it into a kubeconfig, and name that with --kubeconfig"
+    return f"drain does not take {flag}"
+
+
+def _node_selector_mistake(selector: str) -> str:
+    if not selector.strip():
+        return "-l is empty, and would select every node"
+    try:
+        _selector(selector)
+    except argparse.ArgumentTypeError as error:
+        return f"argument -l: {error}"
     return ""
 
 
 def _node(word: str) -> str:
-    """Take `node/NAME` too, as `kubectl get nodes -o name` prints it."""
+    """Return a node name without the `node/` prefix that `kubectl get nodes -o name` prints."""
     kind, slash, name = word.partition("/")
     return name if slash and kind in ("node", "nodes", "no") else word
 
@@ -177,6 +208,7 @@ def _duration(text: str) -> float:
 
 
 def _seconds(text: str) -> float:
+    """Parse a duration in which a bare number means seconds, as in kubectl's `--request-timeout`."""
     return _duration(f"{text}s" if text.isdecimal() else text)
 
 
