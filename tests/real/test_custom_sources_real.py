@@ -11,7 +11,7 @@ from tests.docs.pages import program
 from tests.real.clusters import Cluster
 from tests.real.test_informer_real import filled_in, node_pool
 
-pytestmark = pytest.mark.usefixtures("realapi_cluster")
+pytestmark = [pytest.mark.real, pytest.mark.usefixtures("realapi_cluster")]
 
 
 async def test_both_pools_recover(
