@@ -296,7 +296,7 @@ class DegradedListerWatcher(Generic[T_co]):
                 yield checked
             elif isinstance(event, Deleted):
                 yield self._deleted(event)
-            elif isinstance(event, dict):
+            elif isinstance(cast("object", event), dict):
                 raise self._wrong_type(event)
             else:
                 if isinstance(event, Bookmark) and event.initial_events_end and so_far is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, cast
 
 from attrs import Factory, define, evolve
 
@@ -28,7 +28,7 @@ async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnI
     # find the items in the returned page.
     streams = "on_item" in inspect.signature(fetch, follow_wrapped=False).parameters
     page = await (fetch(options, on_item=on_item) if streams else fetch(options))
-    if isinstance(page, dict | list):
+    if isinstance(cast("object", page), dict | list):
         raise TypeError(
             f"list() of the source of {source.resource} must return a Page, not a {type(page).__name__};"
             " informer.ListWatch makes a source from functions that return plain dicts"

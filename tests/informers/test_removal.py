@@ -239,10 +239,11 @@ async def test_a_thousand_cycles(server: FakeApiServer, registry: CollectorRegis
     async with server.api_client() as api, InformerFactory(api, options=options, wrap=lambda _: fake) as factory:
         for number in range(1000, 1300):  # fills the bounded caches of compiled selectors and of `typing`
             await cycle(number, Widget)
+        census()  # its first call fills the caches of the abstract base classes
         tasks, series, before = asyncio.all_tasks(), generate_latest(registry), census()
         for number in range(1000):
             await cycle(number, Widget if number % 5 == 0 else None)
         await asyncio.sleep(3600)  # the event loop keeps a cancelled timer until it is due
-        growth = census() - before
+        after = census()
         assert (asyncio.all_tasks(), generate_latest(registry), fake.open_watches) == (tasks, series, 0)
-    assert {kind: count for kind, count in growth.items() if count >= 50} == {}
+    assert {kind: count for kind, count in (after - before).items() if count >= 50} == {}
