@@ -16,7 +16,7 @@ from informer.core.selectors import compile_label_selector, require_selector
 from informer.listerwatcher.protocol import Item
 
 T = TypeVar("T")
-Default = TypeVar("Default")
+_Default = TypeVar("_Default")
 
 NO_DEFAULT: Any = object()
 
@@ -95,7 +95,7 @@ class Lister(Generic[T]):
     @overload
     def get(self, name: str, *, namespace: str = "") -> T: ...
     @overload
-    def get(self, name: str, default: Default, *, namespace: str = "") -> T | Default: ...
+    def get(self, name: str, default: _Default, *, namespace: str = "") -> T | _Default: ...
     def get(self, name: str, default: Any = NO_DEFAULT, *, namespace: str = "") -> Any:
         """Return one object from the cache.
 

@@ -86,7 +86,7 @@ class DegradedListerWatcher(Generic[T_co]):
     object, including `RecursionError`; only `MemoryError` propagates.
 
     Args:
-        source: The source to wrap. Its items must hold `KubeObject`s.
+        source: The source to wrap. Each of its items must hold a `KubeObject`.
         decode: A synchronous function that converts an object into the value to cache. If it raises, or returns None
             (usually a forgotten `return`), the object is quarantined. By default, the `KubeObject` itself is cached.
         checks: Functions that return an object's problems, such as those in `informer.checks`.
@@ -176,7 +176,7 @@ class DegradedListerWatcher(Generic[T_co]):
 
         Raises:
             TooManyBadObjectsError: At the end of a list, the quarantine has more than `max_entries` objects.
-            TypeError: The source produced something other than items that hold `KubeObject`s.
+            TypeError: The source produced something other than items that hold a `KubeObject`.
             ApiError, OSError, TimeoutError, aiohttp.ClientError: The wrapped source failed.
         """
         if options.continue_token:
@@ -246,7 +246,7 @@ class DegradedListerWatcher(Generic[T_co]):
         Raises:
             TooManyBadObjectsError: At the end of a streaming list, the quarantine has more than `max_entries`
                 objects.
-            TypeError: The source produced something other than items that hold `KubeObject`s.
+            TypeError: The source produced something other than items that hold a `KubeObject`.
             ApiError, OSError, TimeoutError, aiohttp.ClientError: The wrapped source failed.
         """
         return self._watch(options)

@@ -24,7 +24,7 @@ class Validator:
     """Applies the checks and the decoder of one resource to its objects.
 
     Args:
-        checks: The checks to run. `FieldCheck`s are compiled into a single pass over the object's bytes.
+        checks: The checks to run. Field checks are compiled into a single pass over the object's bytes.
         decode: Converts an object into the value to cache. If it is None, the object itself is cached.
 
     Attributes:

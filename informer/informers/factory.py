@@ -259,7 +259,7 @@ class InformerFactory:
             resource: The resource to watch.
             model: The class whose instances listers, handlers and controllers receive: an attrs class, a dataclass,
                 a msgspec Struct, a pydantic model, or a generated client class such as `V1Pod`. An object that does
-                not fit the class is quarantined. By default, they receive `KubeObject`s.
+                not fit the class is quarantined. By default, they receive a `KubeObject`.
             decode: An alternative to `model`: a function that converts a `KubeObject` into the value to cache. Only
                 that value is stored. If the function raises, the object is quarantined.
             namespace: One namespace, a collection of namespaces, or None for all. A collection gives one lister and

@@ -43,7 +43,8 @@ class ListWatch:
     """A source of objects that is made from two functions, like client-go's `ListWatch`.
 
     Use it to run an informer over an inventory, a database or test data. For an API server, use `ApiListerWatcher`.
-    The functions produce plain dicts in the format of the Kubernetes API, and the informer receives `KubeObject`s.
+    The functions produce plain dicts in the format of the Kubernetes API, and the informer receives each as a
+    `KubeObject`.
 
     Every object needs a `metadata.name` and a `metadata.resourceVersion`, and a `metadata.namespace` if the resource is
     namespaced. A version is a string or an integer from which the watch function can resume. An object without a
