@@ -1,0 +1,44 @@
+"""What the page on typed objects says about shared instances, and about null and absent lists."""
+
+from __future__ import annotations
+
+import attrs
+import pytest
+
+from informer import InformerFactory
+from informer.models.reader import UnfitError
+from informer.testing import FakeApiServer
+from tests.controller.operating import WEBSITES
+from tests.docs.pages import page
+from tests.models.reading import read
+
+
+def test_null_and_absent_lists() -> None:
+    """When a list is null or absent, each attribute in the page's table should get the value that its row states."""
+    rows = [line for line in page("howto/typed").splitlines() if line.startswith("| `zones:")]
+    assert len(rows) == 3
+    for row in rows:
+        declaration, *results = (cell.strip("`").replace("\\|", "|") for cell in row.strip("| ").split(" | "))
+        names = {"attrs": attrs}
+        exec(compile(f"@attrs.define\nclass Spec:\n    {declaration}", "<row>", "exec", dont_inherit=True), names)
+        for value, result in zip(({"zones": None}, {}), results, strict=True):
+            if result == "The object is invalid.":
+                with pytest.raises(UnfitError):
+                    read(names["Spec"], value)
+            else:
+                assert repr(read(names["Spec"], value).zones) == result
+
+
+@attrs.define
+class Site:
+    spec: dict[str, int]
+
+
+async def test_lister_shares_its_instances() -> None:
+    """When an instance from a lister is modified, the next reader should see the change, as the page warns."""
+    async with FakeApiServer([WEBSITES]) as server, server.api_client() as api, InformerFactory(api) as factory:
+        server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
+        lister = factory.informer(WEBSITES, model=Site).lister
+        await factory.wait_for_sync(timeout=10)
+        lister["shop/a"].spec["size"] = 2
+        assert lister["shop/a"].spec == {"size": 2}
