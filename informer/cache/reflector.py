@@ -452,7 +452,7 @@ class Reflector(Generic[T]):
         self._slow_call.expect_open_watch(options.request_timeout)
         with activity.reported_to(activity.Listener(idle.heard, on_connection)):
             async with self._source.watch(options) as events, idle:
-                self._slow_call.expect_end_of_watch(options.timeout)
+                self._slow_call.expect_end_of_watch(options.timeout, lambda: idle.last_heard)
                 opened = clock()
                 watch = state.on_watch_opened(options.timeout, opened)
                 if stream:

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
+from collections.abc import Callable
 
 from attrs import define, field
 
 from informer.core.resource import Resource
+from informer.core.timers import EARLY
 from informer.listerwatcher.timeouts import SLOW_CALL_GRACE
 
 _log = logging.getLogger("informer.reflector")
@@ -38,9 +41,12 @@ class SlowCallWarning:
         """Start timing the opening of a watch."""
         self._start("watch() has not opened its stream", "request_timeout", seconds)
 
-    def expect_end_of_watch(self, seconds: float) -> None:
-        """Start timing an open watch."""
-        self._start("watch() has not ended", "timeout", seconds)
+    def expect_end_of_watch(self, seconds: float, last_event_at: Callable[[], float]) -> None:
+        """Start timing an open watch.
+
+        A watch that outlasts its timeout is reported only once it is also silent, because events prove that it works.
+        """
+        self._start("watch() has not ended", "timeout", seconds, last_event_at)
 
     def cancel(self) -> None:
         """Stop timing, because the call has finished."""
@@ -48,20 +54,27 @@ class SlowCallWarning:
             self._timer.cancel()
             self._timer = None
 
-    def _start(self, symptom: str, option: str, seconds: float) -> None:
+    def _start(
+        self, symptom: str, option: str, seconds: float, last_event_at: Callable[[], float] = lambda: -math.inf
+    ) -> None:
         self.cancel()
-        self._timer = asyncio.get_running_loop().call_later(
-            seconds + SLOW_CALL_GRACE, self._warn, symptom, option, seconds
-        )
+        loop = asyncio.get_running_loop()
+        started = loop.time()
 
-    def _warn(self, symptom: str, option: str, seconds: float) -> None:
-        _log.warning(
-            "%s: the source's %s after %.0f s, although options.%s is %.0f s. The informer keeps waiting; the source"
-            " should enforce that timeout",
-            self.name,
-            symptom,
-            seconds + SLOW_CALL_GRACE,
-            option,
-            seconds,
-            extra={"resource": str(self.resource)},
-        )
+        def check() -> None:
+            due = max(started + seconds, last_event_at()) + SLOW_CALL_GRACE
+            if due > loop.time() + EARLY:
+                self._timer = loop.call_at(due, check)
+                return
+            _log.warning(
+                "%s: the source's %s after %.0f s, although options.%s is %.0f s. The informer keeps waiting; the"
+                " source should enforce that timeout",
+                self.name,
+                symptom,
+                loop.time() - started,
+                option,
+                seconds,
+                extra={"resource": str(self.resource)},
+            )
+
+        self._timer = loop.call_later(seconds + SLOW_CALL_GRACE, check)

@@ -149,6 +149,23 @@ async def test_an_overdue_call(step: str, calls: int, text: str, caplog: pytest.
     assert record.getMessage().startswith(f"widgets.v1.example.test: the source's {text}")
 
 
+async def test_an_endless_watch_that_delivers(caplog: pytest.LogCaptureFixture) -> None:
+    """When a watch ignores its timeout but delivers events, it should be reported only after it has fallen silent."""
+
+    async def events():
+        for version in range(2, 122):
+            await asyncio.sleep(30)
+            yield widget("a", str(version))
+        await asyncio.sleep(10 * HOUR)
+
+    async with SharedInformer(Scripted([], events=events())):
+        await asyncio.sleep(HOUR + 59)
+        assert caplog.messages == []
+        await asyncio.sleep(HOUR)
+    (message,) = caplog.messages
+    assert "watch() has not ended after 3660 s" in message
+
+
 async def test_slow_calls_within_their_timeouts(caplog: pytest.LogCaptureFixture) -> None:
     """When each page and each watch keeps its timeout, nothing should be logged, nor after the informer has ended."""
     async with SharedInformer(Slow(page=110, pages=5, opening=110)) as informer:
