@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from informer.testing.apiserver.encoding import copy, encode
 
@@ -150,7 +150,9 @@ class Ownership:
             Conflict: The apply would change a field that another manager owns, and `force` is False.
         """
         own = _in_scope({path for path, _ in _fields(config, built_in=self.built_in, maps=False)}, manager)
-        earlier = self._sets.get(manager, set())
+        # A manager has a single Apply entry, whichever API version it last applied in.
+        same = [one for one in self._sets if one != manager and evolve(one, api_version=manager.api_version) == manager]
+        earlier = self._sets.get(manager, set()).union(*(self._sets.pop(one) for one in same))
         self._sets[manager] = own
         merged: Object = copy(_merge(live, config, (), typed=self.built_in))
         for path in sorted(earlier.difference(*self._sets.values()), key=len, reverse=True):

@@ -1,0 +1,255 @@
+"""`managedFields` entries in other API versions, and giving fields back. tests/real has the same with a converting server."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from attrs import evolve
+
+from informer import ApiError, Resource
+from informer.testing import faults, match
+from tests.controller.operating import WEBSITES, website
+from tests.controller.writes.stepping import (
+    BROKEN,
+    CONFLICT,
+    FORBIDDEN,
+    is_write,
+    stepping,
+    warnings,
+)
+
+POOLS = Resource("example.test", "v1", "pools", kind="Pool")
+BODY = {"metadata": {"name": "p"}, "spec": {"size": 1}}
+INVALID = faults.status_answer(422, "Invalid", "invalid")
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    server.add_resource(POOLS)
+    return server.create(WEBSITES, website())
+
+
+def entry(manager, version, *fields, operation="Update"):
+    head = {"manager": manager, "operation": operation, "apiVersion": f"example.test/{version}"}
+    return head | {"fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {f"f:{name}": {} for name in fields}}}
+
+
+def create(server, spec, *entries, resource=POOLS):
+    server.create(resource, {"metadata": {"name": "p", "namespace": "shop"}, "spec": spec})
+    if entries:
+        server.patch(resource, "p", {"metadata": {"managedFields": entries}}, namespace="shop")
+
+
+def summary(entries):
+    """Return "manager version: fields" for each entry."""
+    return sorted(
+        f"{one['manager']} {one['apiVersion'].partition('/')[2]}: "
+        + " ".join(sorted(step[2:] for step in one["fieldsV1"].get("f:spec", {}) if step != "."))
+        for one in entries
+    )
+
+
+def managers(server):
+    return summary(server.objects(POOLS)[0]["metadata"]["managedFields"])
+
+
+def rewrites(server):
+    """Return the managedFields of each patch that has set them."""
+    bodies = (json.loads(one.body) for one in server.requests if is_write(one) and b"managedFields" in one.body)
+    return [summary(body["metadata"]["managedFields"]) for body in bodies]
+
+
+def applying(*take, body=BODY):
+    return lambda context: context.apply(POOLS, body, owned=False, take_fields_of=take)
+
+
+def is_apply(request):
+    return "force" in request.query
+
+
+# ---------------------------------------------------------------------- take_fields_of across versions
+
+
+async def test_fields_with_the_same_names(server):
+    """When the fields of an older version have the same names now, one round should remove them."""
+    create(server, {"size": 2, "old": 1}, entry("old", "v1beta1", "size", "old"))
+    async with stepping(server) as step:
+        assert (await step(applying("old")))["spec"] == {"size": 1}
+    assert rewrites(server) == [["websites v1: old size"]]
+
+
+async def test_a_round_for_each_version(server, caplog):
+    """When fields have other names in older versions, each version should get a round with only its own fields."""
+    create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
+    for version in ("v1alpha1", "v1beta1"):
+        server.add_resource(evolve(POOLS, version=version))
+        create(server, {}, resource=evolve(POOLS, version=version))
+    async with stepping(server) as step:
+        await step(applying("old"))
+    assert rewrites(server) == [["old v1beta1: number", "websites v1alpha1: count"], ["websites v1beta1: number"]]
+    assert (managers(server), warnings(caplog)) == (["websites v1: size"], [])
+
+
+async def test_a_field_that_survives_its_round(server, caplog):
+    """When the server keeps a field of an older version, it should go back to its manager, and not be taken again."""
+    create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
+    server.add_resource(evolve(POOLS, version="v1beta1"))
+    create(server, {"defaulted": 1}, resource=evolve(POOLS, version="v1beta1"))
+    async with stepping(server, lambda manager, _: manager.factory.informer(POOLS)) as step:
+        await step(applying("old"))
+        assert await step.sends(applying("old")) == ""
+    assert [one for one in managers(server) if "person" not in one] == ["old v1beta1: defaulted", "websites v1: size"]
+    (text,) = warnings(caplog)
+    assert "keeps fields that 'old' has set in example.test/v1beta1" in text
+
+
+async def test_our_own_entry_in_an_older_version(server):
+    """When our own fields have other names in the applied version, only fields of our entry's version should join them."""
+    ours = entry("websites", "v1beta1", "count", operation="Apply")
+    create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
+    async with stepping(server) as step:
+        await step(applying("old"))
+    assert rewrites(server)[0] == ["old v1: x", "websites v1beta1: count number"]
+
+
+async def test_what_is_never_taken(server):
+    """When a named manager wrote through a subresource, or is our own apply, there should be nothing to take."""
+    ours = entry("websites", "v1", "size", operation="Apply")
+    create(server, {"size": 2, "replicas": 1}, ours, entry("old", "v1", "replicas") | {"subresource": "scale"})
+    async with stepping(server) as step:
+        await step(applying("old", "websites"))
+    assert rewrites(server) == []
+
+
+# ---------------------------------------------------------------------- giving fields back
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_given_back"),
+    [
+        (CONFLICT, True),
+        (faults.status_answer(429, "TooManyRequests", "later", retry_after=2), True),
+        (FORBIDDEN, False),
+    ],
+)
+async def test_giving_back_fails_once(server, caplog, answer, is_given_back):
+    """When giving fields back fails, it should be retried after a conflict or a Retry-After, and otherwise be logged."""
+    create(server, {"size": 2, "old": 1}, entry("old", "v1", "size", "old"))
+    rewrite = match(when=lambda one: b"managedFields" in one.body)
+    server.faults.add(rewrite, faults.Pass())
+    server.faults.add(rewrite, answer)
+    server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), INVALID)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="422"):
+            await step(applying("old"))
+    assert (managers(server) == ["old v1: old size"], not warnings(caplog)) == (is_given_back, is_given_back)
+    if "Retry-After" in answer.headers:
+        times = [one.time for one in server.requests if b"managedFields" in one.body]
+        assert times[2] - times[1] >= 2
+
+
+async def test_an_apply_that_was_stored_after_all(server):
+    """When an apply fails although the server has stored it, its fields should stay ours."""
+    create(server, {"old": 1}, entry("old", "v1", "old"))
+    server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
+    async with stepping(server) as step:
+        with pytest.raises(ApiError):
+            await step(applying("old"))
+    assert (managers(server), len(rewrites(server))) == (["websites v1: size"], 1)
+
+
+async def test_a_transfer_that_was_never_stored(server):
+    """When the patch that takes the fields fails, there should be nothing to give back."""
+    create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
+    server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="500"):
+            await step(applying("old"))
+    assert len(rewrites(server)) == 1
+
+
+async def test_a_person_writes_before_fields_are_given_back(server):
+    """When a person changes fields after they were taken, those should stay with the person, even our own."""
+    ours = entry("websites", "v1", "size", "ours", operation="Apply")
+    create(server, {"size": 1, "ours": 1, "a": 1, "b": 1}, entry("old", "v1", "a", "b"), ours)
+
+    async def edit_and_reject(exchange, proceed):
+        server.patch(POOLS, "p", {"spec": {"a": 2, "ours": 2}}, namespace="shop")
+        await INVALID(exchange, proceed)
+
+    server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), edit_and_reject)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="422"):
+            await step(applying("old"))
+    assert managers(server) == ["old v1: b", "test v1: a ours", "websites v1: size"]
+
+
+# ---------------------------------------------------------------------- versions that the CRD has lost
+
+
+def fails_to_convert(server, version="v1alpha1", status=500):
+    text = f"request to convert CR to an invalid group/version: example.test/{version}"
+    server.faults.add(match(when=is_apply), faults.status_answer(status, "InternalError", text))
+
+
+async def test_removed_versions(server, caplog):
+    """When entries name versions that the CRD has lost, all of those should be repaired at once, and no others."""
+    server.add_resource(evolve(POOLS, version="v1beta1"))
+    server.add_resource(Resource("example.test", "v1alpha2", "others", kind="Other"))
+    old = [entry("old", "v1alpha1", "a"), entry("old", "v1alpha2", "b"), entry("old", "v1beta1", "c")]
+    create(server, {"a": 1, "b": 1, "c": 1}, *old)
+    fails_to_convert(server)
+    async with stepping(server) as step:
+        await step(applying())
+    assert managers(server) == ["old v1: a b", "old v1beta1: c", "websites v1: size"]
+    (text,) = warnings(caplog)
+    assert "name example.test/v1alpha1, which the server no longer has" in text
+
+
+async def test_a_removed_version_that_discovery_still_lists(server):
+    """When discovery lags behind the error, the version that the error names should be repaired all the same."""
+    server.add_resource(evolve(POOLS, version="v1alpha1"))
+    create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
+    fails_to_convert(server)
+    async with stepping(server) as step:
+        await step(applying())
+    assert rewrites(server) == [["old v1: a"]]
+
+
+@pytest.mark.parametrize("situation", ["another version", "the applied version", "no object", "no 500"])
+async def test_a_conversion_error_with_another_cause(server, situation):
+    """When no entry of the object explains the error, it should be raised, and nothing be rewritten."""
+    if situation != "no object":
+        create(server, {"a": 1, "b": 1}, entry("old", "v1alpha1", "a"), entry("old", "v1", "b"))
+    version = {"another version": "v2", "the applied version": "v1"}.get(situation, "v1alpha1")
+    fails_to_convert(server, version, 400 if situation == "no 500" else 500)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match=f"example.test/{version}$"):
+            await step(applying())
+    assert rewrites(server) == []
+
+
+@pytest.mark.parametrize(("answer", "message"), [(FORBIDDEN, "allow `get` on pools"), (BROKEN, "broken$")])
+async def test_a_repair_that_cannot_read(server, answer, message):
+    """When the object cannot be read for the repair, the error should name the missing permission or the failure."""
+    create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
+    fails_to_convert(server)
+    server.faults.add(match("get", POOLS), answer)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match=message):
+            await step(applying())
+
+
+@pytest.mark.parametrize("answer", [CONFLICT, FORBIDDEN])
+async def test_a_repair_that_is_rejected(server, answer):
+    """When the repair meets a conflict, the apply should be tried again. Any other rejection should be raised."""
+    create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
+    fails_to_convert(server)
+    server.faults.add(match(when=lambda one: b"managedFields" in one.body), answer)
+    async with stepping(server) as step:
+        if answer is CONFLICT:
+            assert await step.sends(applying()) == "apply 500, get, patch! 409, get, apply"
+        else:
+            with pytest.raises(ApiError, match="403"):
+                await step(applying())

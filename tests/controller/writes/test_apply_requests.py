@@ -1,0 +1,631 @@
+"""Which requests an apply sends, in each situation that it treats specially."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+
+import pytest
+from attrs import evolve
+
+from eviction import Requeue
+from informer import ApiError
+from informer.testing import faults, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    NODES,
+    WEBSITES,
+    config_map,
+    owners,
+    owning,
+    reference,
+    website,
+)
+from tests.controller.writes.stepping import (
+    BROKEN,
+    CONFLICT,
+    FORBIDDEN,
+    after_writes,
+    before_writes,
+    describe,
+    is_write,
+    stepping,
+    touch,
+    warnings,
+)
+from tests.support import PODS
+
+CHANGED = config_map() | {"data": {"a": "changed"}}
+THEIRS = config_map(namespace="shop")
+MARKER = "kube-informer/applied-by"
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+def applying(body=None, **options):
+    return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
+
+
+def get_or_create(context):
+    return context.get_or_create(CONFIG_MAPS, config_map())
+
+
+def stored(server):
+    return server.get(CONFIG_MAPS, "c", namespace="shop")
+
+
+def recreate(server, **metadata):
+    server.delete(CONFIG_MAPS, "c", namespace="shop")
+    server.create(CONFIG_MAPS, config_map(namespace="shop", **metadata))
+
+
+# ---------------------------------------------------------------------- what each kind of cache costs
+
+
+@pytest.mark.parametrize(
+    ("cache", "again", "changed", "restarted"),
+    [
+        ("cached", "", "apply!", ""),
+        ("no cache", "apply!", "apply!", "apply! 409, peek"),
+        ("not selected", "apply!", "apply!", "apply! 409, peek"),
+        ("no managed fields", "", "apply!", "apply!"),
+        ("metadata only", "", "apply!", "apply!"),
+    ],
+)
+async def test_life_of_an_owned_object(server, cache, again, changed, restarted):
+    """When an owned object is applied again, changed, and applied after a restart, it should need only these requests."""
+    async with stepping(server, CACHES[cache]) as step:
+        sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
+    async with stepping(server, CACHES[cache]) as step:
+        sent.append(await step.sends(applying(CHANGED)))
+    assert sent == ["apply!", again, changed, restarted]
+
+
+@pytest.mark.parametrize(
+    ("cache", "in_the_same_reconcile", "later", "restarted"),
+    [
+        ("cached", "apply!", "", ""),
+        ("no cache", "apply!, peek", "peek", "apply! 409, peek"),
+        ("not selected", "apply!, peek", "peek", "apply! 409, peek"),
+        ("metadata only", "apply!", "peek", "peek"),
+    ],
+)
+async def test_life_of_an_object_created_once(server, cache, in_the_same_reconcile, later, restarted):
+    """When get_or_create meets its object again, it should return all of it, from the cache or with a single read."""
+
+    async def twice(context):
+        await get_or_create(context)
+        assert (await get_or_create(context))["data"] == {"a": "b"}
+
+    async with stepping(server, CACHES[cache]) as step:
+        assert await step.sends(twice) == in_the_same_reconcile
+        assert ((await step(get_or_create))["data"], step.requests) == ({"a": "b"}, later)
+    async with stepping(server, CACHES[cache]) as step:
+        assert ((await step(get_or_create))["data"], step.requests) == ({"a": "b"}, restarted)
+
+
+async def test_get_or_create_after_another_write(server):
+    """When an earlier call has just patched an object that no cache has, get_or_create should read it and not try to create it."""
+    server.create(CONFIG_MAPS, THEIRS)
+
+    async def act(context):
+        await context.patch_object(CONFIG_MAPS, "c", {"data": {"x": "y"}})
+        await get_or_create(context)
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "patch, peek"
+
+
+async def test_fields_only(server):
+    """When an apply claims only fields, it should need neither a read nor a precondition."""
+    server.create(CONFIG_MAPS, THEIRS)
+    async with stepping(server, CACHES["no managed fields"]) as step:
+        assert await step.sends(applying(CHANGED, owned=False)) == "apply"
+
+
+@pytest.mark.parametrize(
+    ("further_owner", "options", "expected"),
+    [(False, {}, "apply!"), (True, {}, "peek, apply!"), (False, {"take_fields_of": ["nobody"]}, "peek, apply!")],
+)
+async def test_when_managed_fields_are_needed(server, site, further_owner, options, expected):
+    """When the cache strips managedFields, the apply should read them only if the controller reference is not enough."""
+    other = server.create(WEBSITES, website("b"))
+    references = [reference(site, controller=True), *([reference(other)] if further_owner else [])]
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=references))
+    async with stepping(server, CACHES["no managed fields"]) as step:
+        assert await step.sends(applying(CHANGED, **options)) == expected
+
+
+async def test_a_uid_in_the_body(server):
+    """When the body has a uid, which replaces ours in the request, ownership should be checked on the live object."""
+    async with stepping(server, owning()) as step:
+        uid = (await step(applying())).uid
+        assert await step.sends(applying(CHANGED | {"metadata": {"name": "c", "uid": uid}})) == "peek, apply!"
+
+
+async def test_releasing_fields_of_a_missing_object(server):
+    """When shared fields are given up and the object does not exist, it should not be created."""
+    async with stepping(server) as step:
+        assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "peek 404"
+    assert server.objects(CONFIG_MAPS) == []
+
+
+async def test_releasing_fields_of_a_cached_object(server):
+    """When shared fields are given up in a cached object, it should need no read."""
+    async with stepping(server, owning()) as step:
+        await step(applying(shared=True))
+        assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "apply"
+
+
+async def test_an_earlier_read_decides_no_rejection(server):
+    """When a foreign object was deleted since an earlier call read it, adopt=False should create it and not reject it."""
+    server.create(CONFIG_MAPS, THEIRS)
+
+    async def act(context):
+        await get_or_create(context)
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        await applying(adopt=False)(context)
+
+    async with stepping(server) as step:
+        await step(act)
+    assert owners(stored(server)) == ["a"]
+
+
+async def test_two_applies_without_a_cache(server):
+    """When a reconcile applies an uncached object twice, the second apply should build on the first response."""
+
+    async def act(context):
+        await applying()(context)
+        await applying(CHANGED)(context)
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "apply!, apply!"
+
+
+async def test_two_informers(server):
+    """When one informer has only metadata and another has everything, the apply should use the complete object."""
+    body = config_map() | {"data": {"a": "b" * 100}}
+    async with stepping(server, owning()) as step:
+        await step(applying(body))
+    for order in ([True, False], [False, True]):
+
+        def setup(manager, _, order=order):
+            for metadata_only in order:
+                manager.factory.informer(CONFIG_MAPS, metadata_only=metadata_only, label_selector=f"!{metadata_only}")
+
+        async with stepping(server, setup) as step:
+            assert await step.sends(applying(body)) == ""
+
+
+@pytest.mark.parametrize("stale", [0, 1])
+async def test_one_of_two_informers_lags(server, stale):
+    """When two informers have different versions, the apply should be compared with the newer one."""
+    selectors = ["", "!absent"]
+
+    def setup(manager, _):
+        for selector in selectors:
+            manager.factory.informer(CONFIG_MAPS, label_selector=selector)
+
+    lagging = match("watch", CONFIG_MAPS, when=lambda one: one.query.get("labelSelector", "") == selectors[stale])
+    server.faults.add(lagging, faults.DropEvents(lambda line: b'"MODIFIED"' in line), times=None)
+    async with stepping(server, setup) as step:
+        await step(applying())
+        server.patch(CONFIG_MAPS, "c", {"data": {"a": ""}}, namespace="shop")
+        assert await step.sends(applying()) == "apply!"
+
+
+# ---------------------------------------------------------------------- proving a no-op
+
+
+async def test_a_normalized_value(server):
+    """When the server stores a value in another form, the apply should be skipped through any number of other changes."""
+    body = config_map() | {"data": {"a": "b", "dropped": None}}
+    async with stepping(server, owning()) as step:
+        await step(applying(body))
+        for _ in range(2):
+            touch(server)
+            assert await step.sends(applying(body)) == ""
+
+
+async def test_a_skipped_apply_of_another_body(server):
+    """When a second body proves to be a no-op, its record should not let a change back to the first body be skipped."""
+    async with stepping(server, owning()) as step:
+        await step(applying(owned=False))
+        async with stepping(server) as other_shard:
+            await other_shard(applying(CHANGED, owned=False))
+        assert await step.sends(applying(CHANGED, owned=False)) == ""
+        assert await step.sends(applying(owned=False)) == "apply"
+
+
+async def test_a_noop_is_remembered(server):
+    """When a read has proved a no-op, the next reconcile should need no read while the object stays unchanged."""
+    async with stepping(server, CACHES["metadata only"]) as step:
+        await step(applying())
+        touch(server)
+        assert [await step.sends(applying()) for _ in range(2)] == ["list", ""]
+        touch(server)
+        assert await step.sends(applying(CHANGED)) == "apply!"
+
+
+async def test_a_skipped_apply_has_a_kind(server):
+    """When the cached object came from a LIST, which omits the kind, the result should still have it."""
+    async with stepping(server, owning()) as step:
+        await step(applying())
+    server.watch_rules.streaming_lists = False
+    async with stepping(server, owning()) as step:
+        result = await step(applying())
+    assert (step.requests, result["kind"], result["apiVersion"]) == ("", "ConfigMap", "v1")
+
+
+@pytest.mark.parametrize(("answer", "expected"), [(FORBIDDEN, "list 403, apply!"), (BROKEN, "list 500")])
+async def test_the_read_that_proves_a_noop_fails(server, answer, expected):
+    """When that read is forbidden, the apply should be sent instead. Any other failure should be raised."""
+    async with stepping(server, CACHES["metadata only"]) as step:
+        await step(applying())
+        touch(server)
+        server.faults.add(match("list", CONFIG_MAPS), answer)
+        with pytest.raises(ApiError) if answer is BROKEN else nullcontext():
+            await step(applying())
+    assert step.requests == expected
+
+
+async def test_an_informer_that_decodes(server):
+    """When an informer watches the object but keeps only a decoded value, a repeated apply should be replaced by a read."""
+
+    def setup(manager, _):
+        manager.factory.informer(CONFIG_MAPS, decode=len, field_selector="metadata.name=c")
+
+    async with stepping(server, setup) as step:
+        assert [await step.sends(applying()) for _ in range(2)] == ["apply!", "list"]
+
+
+async def test_a_server_without_managed_fields(server):
+    """When responses have no managedFields, a read could prove nothing, so the repeated apply should be sent at once."""
+    created = server.create(CONFIG_MAPS, THEIRS)
+    created["metadata"].pop("managedFields", None)
+    server.faults.add(match("patch", CONFIG_MAPS), faults.Answer(200, created), times=None)
+    async with stepping(server, CACHES["metadata only"]) as step:
+        await step(applying(owned=False))
+        touch(server)
+        assert await step.sends(applying(owned=False)) == "apply"
+
+
+# ---------------------------------------------------------------------- conflicts and rejections
+
+
+async def test_a_busy_object(server):
+    """When the object changes before five attempts, the apply should drop its precondition and read the owner instead."""
+    async with stepping(server, owning()) as step:
+        await step(applying())
+        before_writes(server, lambda: touch(server), times=None, name="c")
+        assert await step.sends(applying(CHANGED)) == "apply! 409, peek, " * 5 + "list, apply"
+
+
+async def test_a_busy_object_that_is_then_deleted(server):
+    """When a busy object is finally deleted, the apply that recreates it should again be create-only."""
+    actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
+    async with stepping(server, owning()) as step:
+        await step(applying())
+        for action in actions:
+            before_writes(server, action, name="c")
+        assert (await step.sends(applying(CHANGED))).endswith("apply 409, peek 404, apply!")
+
+
+async def test_a_busy_object_in_a_finalizer(server):
+    """When a finalizer applies a busy object, it should keep its precondition, so that the object keeps its owner."""
+
+    async def finalize(_, context):
+        before_writes(server, lambda: touch(server), times=7, name="c")
+        seen.append(owners(await applying(CHANGED)(context)))
+
+    seen = []
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)) as step:
+        await step(applying())
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+    assert seen == [["a"]]
+
+
+@pytest.mark.parametrize("exists", [True, False])
+async def test_a_conflict_with_another_cause(server, exists):
+    """When a 409 is not caused by a stale base, as with a ResourceQuota update, it should be raised after one read."""
+    async with stepping(server, owning()) as step:
+        if exists:
+            await step(applying())
+        server.faults.add(match(name="c", when=is_write), CONFLICT, times=None)
+        with pytest.raises(ApiError, match="409"):
+            await step(applying(CHANGED))
+    assert step.requests == ("apply! 409, peek" if exists else "apply! 409, peek 404")
+
+
+async def test_a_conflict_with_retry_after(server):
+    """When a 409 has a Retry-After, the apply should wait instead of reading the object."""
+    server.faults.add(match(name="c"), faults.status_answer(409, "Conflict", "later", retry_after=1))
+    async with stepping(server) as step:
+        assert await step.sends(applying()) == "apply! 409, apply!"
+
+
+async def test_recreated_during_a_retry_after(server):
+    """When an identical object replaces ours while the apply waits, it should be a conflict and not a no-op."""
+
+    async def replace_by_an_identical_one(exchange, proceed):
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        async with stepping(server) as other_shard:
+            await other_shard(applying(CHANGED))
+        await faults.status_answer(429, "TooManyRequests", "later", retry_after=1)(exchange, proceed)
+
+    async with stepping(server, owning()) as step:
+        await step(applying())
+        server.faults.add(match(name="c"), replace_by_an_identical_one)
+        with pytest.raises(ApiError, match="409.*created again"):
+            await step(applying(CHANGED))
+
+
+async def test_a_dead_owner_is_no_conflict_to_retry(server):
+    """When the owner check fails with 409, the apply should not read the object as if the server had sent that."""
+    async with stepping(server) as step:
+
+        async def act(context):
+            server.delete(WEBSITES, "a", namespace="shop")
+            await asyncio.sleep(1)
+            await applying()(context)
+
+        with pytest.raises(ApiError, match="its owner Website a is gone"):
+            await step(act)
+    assert step.requests == "list"
+
+
+def invalid(field, message="Invalid value"):
+    return faults.status_answer(422, "Invalid", "invalid", causes=[{"field": field, "message": message}])
+
+
+@pytest.mark.parametrize(
+    ("exists", "options", "answer", "expected"),
+    [
+        (False, {}, invalid("data.x"), "apply! 422"),
+        (False, {"owned": False}, invalid("data.x"), "apply 422, peek 404"),
+        (True, {}, invalid("data.x"), "apply! 422, peek"),
+        (True, {}, faults.status_answer(422, "Invalid", "invalid"), "apply! 422"),
+        (True, {}, faults.status_answer(403, "Forbidden", "invalid", causes=[{"field": "data.x"}]), "apply! 403"),
+    ],
+)
+async def test_when_a_rejection_is_examined(server, exists, options, answer, expected):
+    """When a body is rejected, the object should be read only if its other fields could be the cause."""
+    async with stepping(server, owning()) as step:
+        if exists:
+            await step(applying())
+        server.faults.add(match(name="c"), answer)
+        with pytest.raises(ApiError, match="invalid$"):
+            await step(applying(CHANGED, **options))
+    assert step.requests == expected
+
+
+@pytest.mark.parametrize(
+    ("field", "message", "is_theirs"),
+    [
+        ("spec.env[0].valueFrom", "may not be specified when `value` is not empty", True),
+        ("spec.env[0]", "may not have more than one source", True),
+        ("spec.env[0].valueFrom", "Invalid value", False),
+        ("spec.extra.size", "Invalid value", True),
+        ("spec.other.deep.field", "may not be empty", False),
+        ("spec.applied", "Invalid value", False),
+        ("status.phase", "Invalid value", False),
+    ],
+)
+async def test_whose_field_is_rejected(server, field, message, is_theirs):
+    """When a rejected field clashes with one that the body lacks, the error should name only the manager of that field."""
+    theirs = {"spec": {"env": [{"name": "A", "value": "1"}], "extra": {"size": 1}}}
+    server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}})
+    entry = {"manager": "person", "operation": "Update", "apiVersion": WEBSITES.api_version, "fieldsType": "FieldsV1"}
+    fields = {"f:spec": {".": {}, "f:env": {'k:{"name":"A"}': {"f:name": {}, "f:value": {}}}, "f:extra": {}}}
+    entries = [
+        entry | {"fieldsV1": fields},
+        entry | {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {"f:applied": {}}}},
+        entry | {"manager": "kubelet", "subresource": "status", "fieldsV1": {"f:status": {}}},
+    ]
+    live = theirs | {"metadata": {"name": "b", "namespace": "shop", "managedFields": entries}}
+    server.faults.add(match(name="b", when=is_write), invalid(field, message))
+    server.faults.add(match(name="b"), faults.Answer(200, live))
+    body = {"metadata": {"name": "b"}, "spec": {"env": [{"name": "A", "valueFrom": {}}]}}
+    async with stepping(server) as step:
+        with pytest.raises(ApiError) as caught:
+            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+    assert caught.value.message.endswith("take_fields_of=['person'] to apply()" if is_theirs else "invalid")
+
+
+# ---------------------------------------------------------------------- adoption
+
+
+async def test_taking_fields_is_no_adoption(server, caplog):
+    """When an apply takes fields in an object that it does not claim, it should not warn of an adoption."""
+    server.create(CONFIG_MAPS, THEIRS)
+    async with stepping(server) as step:
+        await step(applying(owned=False, take_fields_of=["test"]))
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("options", [{}, {"take_fields_of": ["nobody"]}], ids=str)
+async def test_deleted_before_its_adoption(server, caplog, options):
+    """When a foreign object is deleted just before it would be adopted, creating it should not be called an adoption."""
+    server.create(CONFIG_MAPS, THEIRS)
+    before_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
+    async with stepping(server, owning()) as step:
+        await step(applying(**options))
+    assert (owners(stored(server)), warnings(caplog)) == (["a"], [])
+
+
+async def test_handed_over_before_its_adoption(server, site, caplog):
+    """When a person makes us the controller just before we would adopt the object, it should not warn."""
+    server.create(CONFIG_MAPS, THEIRS)
+    patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
+    before_writes(server, lambda: server.patch(CONFIG_MAPS, "c", patch, namespace="shop"), name="c")
+    async with stepping(server, owning()) as step:
+        await step(applying())
+    assert warnings(caplog) == []
+
+
+async def test_recreated_by_a_person(server):
+    """When a person has replaced our object, having written the old one should not make the new one ours."""
+    async with stepping(server, owning()) as step:
+        await step(applying(adopt=False))
+        recreate(server)
+        with pytest.raises(ValueError, match="has not made it"):
+            await step(applying(adopt=False))
+
+
+async def test_the_command_that_hands_an_object_over(server):
+    """When adopt=False rejects an object, the suggested command should name a namespace only if the object has one."""
+    server.add_resource(NODES)
+    server.create(NODES, {"metadata": {"name": "n"}})
+    server.create(CONFIG_MAPS, THEIRS)
+    async with stepping(server) as step:
+        with pytest.raises(ValueError, match='"name":"c","namespace":"shop","uid"'):
+            await step(applying(adopt=False))
+        node = {"metadata": {"name": "n"}, "spec": {}}
+        with pytest.raises(ValueError, match='"name":"n","uid"'):
+            await step(lambda context: context.apply(NODES, node, owned=False, adopt=False))
+
+
+@pytest.mark.parametrize(
+    ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
+)
+async def test_when_an_apply_is_forced(server, exists, adopt, force):
+    """When adopt=False has not seen the object, the apply should not force, in case the object exists after all."""
+    async with stepping(server, owning()) as step:
+        if exists:
+            await step(applying())
+        await step(applying(CHANGED, adopt=adopt))
+    assert [one.query["force"] for one in server.requests if "force" in one.query][-1] == force
+
+
+@pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
+async def test_the_marker_beside_given_owners(server, site, controller):
+    """When the body names its owners, it should get the marker unless the reconciled object is the controller."""
+    other = server.create(WEBSITES, website("b"))
+    owner = reference(other if controller == "other" else site, controller=controller != "none")
+    async with stepping(server) as step:
+        result = await step(applying(config_map(ownerReferences=[owner]), adopt=False))
+    assert (MARKER in result.metadata.annotations) == (controller != "reconciled")
+
+
+async def test_an_object_of_a_controller_that_the_body_names(server):
+    """When the body names the object's controller, adopt=False should accept the object only if we have applied it before."""
+    owner = reference(server.create(WEBSITES, website("b")), controller=True)
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]))
+    body = CHANGED | {"metadata": {"name": "c", "ownerReferences": [owner]}}
+    async with stepping(server, owning()) as step:
+        with pytest.raises(ValueError, match="belongs to another controller"):
+            await step(applying(body, adopt=False))
+        await step(applying(body, adopt=True))
+    async with stepping(server, owning()) as step:
+        await step(applying(body | {"data": {"a": "again"}}, adopt=False))
+    assert stored(server)["data"] == {"a": "again"}
+
+
+# ---------------------------------------------------------------------- fights
+
+
+@pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
+async def test_advice_in_a_fight_with_a_removed_field(server, caplog, options):
+    """When our field keeps being removed, shared=True should be suggested only to an apply that does not use it."""
+    server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
+    after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
+    async with stepping(server, owning()) as step:
+        for _ in range(6):
+            await step(applying(**options))
+    (text,) = warnings(caplog)
+    assert "'data.a' of configmaps" in text
+    assert ("pass shared=True" in text) == ("shared" not in options)
+
+
+async def test_repeating_an_apply_without_any_state(server, caplog):
+    """When an informer decodes the object and its read is forbidden, a repeated apply should not count as a fight."""
+
+    def setup(manager, _):
+        manager.factory.informer(CONFIG_MAPS, decode=len)
+
+    async with stepping(server, setup) as step:
+        await step(applying(owned=False))
+        server.faults.add(match("list", CONFIG_MAPS), FORBIDDEN, times=None)
+        assert [await step.sends(applying(owned=False)) for _ in range(6)] == ["list 403, apply"] * 6
+    assert warnings(caplog) == []
+
+
+async def test_a_deletion_ends_the_backoff_only_once(server):
+    """When a finalizer's write keeps being undone, it should back off as a reconcile would."""
+
+    async def finalize(_, context):
+        await applying(owned=False)(context)
+        return Requeue.after(0.2)
+
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(10)
+    assert 4 <= describe(server.requests).count("apply") <= 8
+
+
+async def test_an_edit_ends_the_backoff(server):
+    """When a user edits the spec while the key is backing off from a fight, it should be reconciled at once."""
+    after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
+    async with stepping(server) as step:
+        for _ in range(8):
+            await step(applying())
+        began = asyncio.get_running_loop().time()
+        server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop")
+        await step(applying())
+    assert asyncio.get_running_loop().time() - began < 5
+
+
+async def test_an_empty_apply_creates_its_object(server):
+    """When a body has only a name and is not shared, the object should be created."""
+    async with stepping(server) as step:
+        await step(applying({"metadata": {"name": "c"}}, owned=False))
+    assert len(server.objects(CONFIG_MAPS)) == 1
+
+
+async def test_the_shared_fields_of_a_singleton(server):
+    """When a singleton applies with shared=True, its field manager should consist of the operator's name and its own."""
+
+    async def contribute(context):
+        await context.apply(CONFIG_MAPS, THEIRS, shared=True)
+
+    async with stepping(server, lambda manager, _: manager.singleton(contribute, name="all")):
+        await asyncio.sleep(1)
+    assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites/all"]
+
+
+async def test_a_misspelled_kind_of_the_owner(server, site):
+    """When the controller's Resource has a wrong kind, the owner reference should have the kind that the server sent."""
+
+    async def reconcile(_, context):
+        await applying()(context)
+
+    def setup(manager, _):
+        manager.controller(
+            manager.factory.informer(evolve(WEBSITES, kind="Site"), namespace="shop"), reconcile, name="c"
+        )
+
+    async with stepping(server, setup):
+        await asyncio.sleep(1)
+    assert stored(server)["metadata"]["ownerReferences"][0]["kind"] == site["kind"]
+
+
+async def test_a_list_after_a_restart(server):
+    """When an applied object has a keyed list, a restart should send nothing unless the items or their order differ."""
+    server.add_resource(PODS)
+
+    def pod(*names):
+        body = {"metadata": {"name": "p"}, "spec": {"containers": [{"name": name, "image": "i"} for name in names]}}
+        return lambda context: context.apply(PODS, body)
+
+    sent = []
+    for names in ("ab", "ab", "ba", "b", "bc"):
+        async with stepping(server, owning(PODS)) as step:
+            sent.append(await step.sends(pod(*names)))
+    assert sent == ["apply!", "", "apply!", "apply!", "apply!"]

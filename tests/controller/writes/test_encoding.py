@@ -1,0 +1,199 @@
+"""Special cases in encoding instances: timestamps, durations, None, metadata, and the spelling of keys."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import logging
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import attrs
+import pytest
+
+from informer import Metadata
+from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
+from tests.controller.writes.stepping import is_write, warnings
+from tests.controller.writes.test_instances import create, replaced, run
+from tests.models.reading import REQUIRED, make
+from tests.support import PODS
+
+NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
+EVENT = {"involvedObject": {"namespace": "shop"}, "action": "A", "reason": "R"}
+EVENT |= {"reportingComponent": "a.test/c", "reportingInstance": "i"}
+
+
+def last_body(server):
+    return json.loads([one for one in server.requests if is_write(one) or one.plural == "events"][-1].body)
+
+
+@pytest.mark.parametrize(
+    ("resource", "content", "expected"),
+    [
+        (LEASES, {"spec": {"renewTime": NOON}}, {"spec": {"renewTime": "2030-01-01T12:00:00.000000Z"}}),
+        (EVENTS, EVENT | {"eventTime": NOON}, EVENT | {"eventTime": "2030-01-01T12:00:00.000000Z"}),
+    ],
+)
+async def test_micro_times(server, resource, content, expected):
+    """When a field is a MicroTime, a whole second should be sent with six fractional digits, and no other field be added."""
+    create(server, {})
+    await once(server, lambda _, context: context.apply(resource, {"metadata": {"name": "x"}} | content))
+    assert {
+        name: value for name, value in last_body(server).items() if name not in {"apiVersion", "kind", "metadata"}
+    } == expected
+
+
+@pytest.mark.parametrize(
+    ("value", "mistake"), [(timedelta(minutes=10), "a timedelta"), (NOON.replace(tzinfo=None), "without a time zone")]
+)
+async def test_what_pydantic_writes_and_go_cannot_read(server, caplog, value, mistake):
+    """When pydantic writes a value in a form that Go cannot read, the warning should name the right mistake."""
+    create(server, {})
+    spec = make("pydantic", value=(type(value), REQUIRED))(value=value)
+    await once(server, lambda _, context: context.patch({"spec": spec}))
+    (text,) = warnings(caplog)
+    assert mistake in text
+
+
+async def test_a_timedelta_in_a_struct(server):
+    """When a Struct has a timedelta, a patch should accept it only if a model reads that class, and so can read it back."""
+    create(server, {"wait": "PT1S"})
+    spec = make("msgspec", wait=(timedelta, REQUIRED))
+
+    def act(_, context):
+        return context.patch({"spec": spec(wait=timedelta(seconds=2))})
+
+    with pytest.raises(TypeError, match="spec.wait is a timedelta"):
+        await once(server, act)
+    assert (await run(server, make("msgspec", spec=(spec, REQUIRED)), act))["spec"] == {"wait": "PT2S"}
+
+
+@pytest.mark.parametrize("has_model", [True, False])
+async def test_none_in_an_applied_struct(server, has_model):
+    """When an applied Struct has None, the field should be omitted if the controller has a model, and be null otherwise."""
+    create(server, {})
+    body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
+
+    def act(_, context):
+        return context.apply(CONFIG_MAPS, body)
+
+    await (run(server, make("attrs", spec=(dict[str, Any], REQUIRED)), act) if has_model else once(server, act))
+    assert last_body(server)["data"] == ({} if has_model else {"a": None})
+
+
+async def test_empty_lists_in_metadata(server):
+    """When the object's own Metadata has lost its last finalizer, it should be removed. A template should get no empty list."""
+    create(server, {}, finalizers=["a.test/f"])
+
+    async def act(site, context):
+        metadata = replaced(site.metadata, finalizers=())
+        await context.patch({"metadata": metadata, "spec": {"template": {"metadata": Metadata(name="t")}}})
+
+    found = await run(server, make("attrs", metadata=(Metadata, REQUIRED)), act)
+    assert (found["metadata"].get("finalizers") or None, found["spec"]) == (
+        None,
+        {"template": {"metadata": {"name": "t"}}},
+    )
+
+
+async def test_attributes_that_are_not_written(server):
+    """When an attribute is private and not an argument of the constructor, it should be written only if it names its key."""
+    create(server, {})
+
+    @attrs.define
+    class Spec:
+        _argument: int = 1
+        computed: int = attrs.field(default=2, init=False)
+        _cache: int = attrs.field(default=3, init=False)
+        _named: int = attrs.field(default=4, init=False, metadata={"json": "named"})
+
+    model = make("attrs", spec=(dict[str, Any], REQUIRED))
+    found = await run(server, model, lambda _, context: context.patch({"spec": Spec()}))
+    assert sorted(found["spec"].values()) == [1, 2, 4]
+
+
+async def test_a_named_key_is_never_respelled(server):
+    """When an attribute names its key, that key should be written even if the object has a similar one."""
+    create(server, {"PodIP": "old"})
+    spec = dataclasses.make_dataclass("Spec", [("ip", str, dataclasses.field(default="", metadata={"json": "podIP"}))])
+    found = await run(server, make("dataclass", spec=(spec, REQUIRED)), lambda _, c: c.patch({"spec": spec("new")}))
+    assert found["spec"] == {"PodIP": "old", "podIP": "new"}
+
+
+@pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
+async def test_metadata_as_a_dict(server, case):
+    """When metadata is a plain dict, an empty spec should remove the stored one only in an instance that was read from the object."""
+    create(server, {"size": 1})
+    model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
+
+    async def act(site, context):
+        if case == "given":
+            site.metadata, site.spec = {"labels": {"a": "b"}}, None
+        else:
+            uid = {"copy": {"uid": context.object.uid}, "new": {}, "copy of another object": {"uid": "other"}}[case]
+            site = model(metadata={"labels": {"a": "b"}} | uid)
+        await context.patch(site)
+
+    assert ("spec" not in await run(server, model, act)) == (case in {"given", "copy"})
+
+
+async def test_a_singleton_patches_with_instances(server):
+    """When a singleton patches an object with a new instance, its defaults should remove nothing, and keys be spelled as usual."""
+    create(server, {"size": 1}, finalizers=["a.test/f"])
+    server.create(WEBSITES, website("b", MaxReplicas=9))
+    spec = make("attrs", max_replicas=(int, 0))
+    model = make("attrs", metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
+
+    async def scale(context):
+        patch = model(metadata=Metadata(), spec=spec(max_replicas=2))
+        await context.patch_object(WEBSITES, "a", patch, namespace="shop")
+
+    def setup(manager, _):
+        manager.factory.informer(WEBSITES, namespace="shop", model=model)
+        manager.singleton(scale)
+
+    await once(server, lambda *_: _nothing(), setup)
+    found = server.get(WEBSITES, "a", namespace="shop")
+    assert (found["spec"], found["metadata"]["finalizers"]) == ({"size": 1, "maxReplicas": 2}, ["a.test/f"])
+
+
+async def _nothing():
+    pass
+
+
+@pytest.mark.parametrize("target", ["the same kind", "the reconciled object"])
+async def test_the_spelling_of_a_built_in_kind(server, caplog, target):
+    """When a class was read from a built-in kind, whose keys the server spells, a new field should get that spelling."""
+    create(server, {})
+    server.add_resource(PODS)
+    for name, spec in (("with", {"hostPID": True}), ("without", {})):
+        server.create(PODS, {"metadata": {"name": name, "namespace": "shop"}, "spec": spec})
+    spec = make("attrs", host_pid=(bool, False))
+    resource, name = (PODS, "without") if target == "the same kind" else (WEBSITES, "a")
+
+    def setup(manager, _):
+        manager.factory.informer(PODS, model=make("attrs", spec=(spec, REQUIRED)))
+
+    await once(server, lambda _, context: context.patch_object(resource, name, {"spec": spec(host_pid=True)}), setup)
+    assert (last_body(server)["spec"], warnings(caplog)) == ({"hostPID": True}, [])
+
+
+async def test_the_spelling_of_another_reconciled_object(server):
+    """When only another user's Website spells a key oddly, a child of this Website should not get that spelling."""
+    create(server, {})
+    server.create(WEBSITES, website("b", MaxReplicas="9"))
+    spec = make("attrs", max_replicas=(str, ""))
+    body = {"metadata": {"name": "c"}, "data": spec(max_replicas="2")}
+    await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.apply(CONFIG_MAPS, body))
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"maxReplicas": "2"}
+
+
+async def test_keys_that_are_no_guess(server, caplog):
+    """When an attribute is a single word, or another object has the expected key, the log should not call it a guess."""
+    create(server, {})
+    server.create(WEBSITES, website("b", minReplicas=1))
+    spec = make("attrs", "Certain", size=(int, 0), min_replicas=(int, 0))
+    with caplog.at_level(logging.INFO, "informer.models"):
+        patch = {"spec": spec(size=1, min_replicas=2)}
+        await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.patch(patch))
+    assert "guess" not in caplog.text

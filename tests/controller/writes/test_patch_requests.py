@@ -1,0 +1,464 @@
+"""Which requests a patch or a delete sends, in each situation that it treats specially."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+
+import pytest
+
+from informer import ApiError, Resource
+from informer.controller import Condition
+from informer.testing import faults, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    WEBSITES,
+    config_map,
+    operating,
+    owning,
+    reference,
+    website,
+)
+from tests.controller.writes.stepping import (
+    BROKEN,
+    CONFLICT,
+    after_writes,
+    before_writes,
+    is_write,
+    stepping,
+    touch,
+    warnings,
+)
+
+DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
+POOLS = Resource("example.test", "v1", "pools", kind="Pool")
+HOLD = {"metadata": {"finalizers": ["a.test/hold"]}}
+READY = Condition("Ready", True, "Fine")
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+@pytest.fixture
+def child(server):
+    return server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+
+def patching(patch, resource=CONFIG_MAPS, name="c", **options):
+    return lambda context: context.patch_object(resource, name, patch, **options)
+
+
+def deleting(**options):
+    return lambda context: context.delete(CONFIG_MAPS, "c", **options)
+
+
+def last_body(server):
+    return json.loads([one for one in server.requests if is_write(one)][-1].body)
+
+
+def recreate(server, resource=CONFIG_MAPS, body=None):
+    body = body or config_map(namespace="shop")
+    server.delete(resource, body["metadata"]["name"], namespace="shop")
+    return server.create(resource, body)
+
+
+# ---------------------------------------------------------------------- finalizers and owner references
+
+
+@pytest.mark.usefixtures("child")
+@pytest.mark.parametrize(("cache", "expected"), [("cached", "patch!"), ("no cache", "peek, patch!")])
+async def test_a_patch_of_finalizers(server, cache, expected):
+    """When a patch sets finalizers, it should carry the version of a known state, and read the object if there is none."""
+    async with stepping(server, CACHES[cache]) as step:
+        assert await step.sends(patching(HOLD)) == expected
+
+
+@pytest.mark.usefixtures("child")
+async def test_a_conflict_of_such_a_patch(server):
+    """When such a patch meets a conflict, it should be retried. Another object should be read without the verb get."""
+    async with stepping(server, owning()) as step:
+        before_writes(server, lambda: touch(server), name="c")
+        assert await step.sends(patching(HOLD)) == "patch! 409, peek, patch!"
+        before_writes(server, lambda: touch(server, WEBSITES, "a"), name="a")
+        assert await step.sends(lambda context: context.patch(HOLD)) == "patch! 409, list, patch!"
+
+
+@pytest.mark.parametrize("how", ["exact", "version in the patch"])
+async def test_the_callers_own_precondition(server, how):
+    """When the caller asks for optimistic concurrency, a conflict should be raised and not retried."""
+
+    async def act(context):
+        before_writes(server, lambda: touch(server, WEBSITES, "a"), name="a")
+        version = {} if how == "exact" else {"resourceVersion": context.object.resource_version}
+        await context.patch({"metadata": HOLD["metadata"] | version}, exact=how == "exact")
+
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409"):
+            await step(act)
+    assert step.requests == "patch! 409"
+
+
+async def test_exact_ignores_a_newer_cache(server):
+    """When the cache has a newer state than the reconcile read, exact=True should still fail."""
+
+    async def act(context):
+        touch(server, WEBSITES, "a")
+        await asyncio.sleep(1)
+        await context.patch({"spec": {"size": 1}}, exact=True)
+
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409"):
+            await step(act)
+
+
+@pytest.mark.parametrize("given", [["a.test/new"], None])
+async def test_an_orphan_deletion_since_the_reconcile_began(server, given):
+    """When a deletion has added `orphan` since the caller built its list, the patch should keep it beside that list."""
+    server.finish_deletions = False
+    server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/old", "a.test/new"]}}, namespace="shop")
+
+    async def act(context):
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Orphan")
+        await asyncio.sleep(1)
+        return await context.patch({"metadata": {"finalizers": given}})
+
+    async with stepping(server) as step:
+        assert list((await step(act)).metadata.finalizers) == [*(given or ()), "orphan"]
+
+
+async def test_owners_that_the_object_has(server, site):
+    """When a patch repeats the owners that the object has, it should read none of them, unless it also removes one."""
+    other = reference(server.create(WEBSITES, website("b")))
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site), other]))
+    async with stepping(server, owning()) as step:
+        same = {"metadata": {"ownerReferences": [reference(site), other]}, "data": {"x": "y"}}
+        assert await step.sends(patching(same)) == "patch!"
+        assert await step.sends(patching({"metadata": {"ownerReferences": [other]}})) == "list, patch!"
+
+
+async def test_a_dead_owner_beside_the_present_ones(server, site):
+    """When the only change in a patch is an owner that is gone, the patch should be skipped."""
+    gone = reference(site) | {"name": "gone", "uid": "1"}
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site)]))
+    async with stepping(server, owning()) as step:
+        assert await step.sends(patching({"metadata": {"ownerReferences": [reference(site), gone]}})) == "list"
+
+
+async def test_owners_in_a_status_patch(server, site):
+    """When a status patch has owner references, which the server ignores there, they should not be checked."""
+    patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}, "status": {"a": 1}}
+    async with stepping(server) as step:
+        assert await step.sends(patching(patch, WEBSITES, "a", subresource="status")) == "patch!"
+
+
+# ---------------------------------------------------------------------- status
+
+
+@pytest.mark.parametrize(
+    ("conditions", "replace", "end"), [((), False, "patch"), ((READY,), False, "patch!"), ((), True, "patch!")]
+)
+async def test_a_busy_status(server, conditions, replace, end):
+    """When a status patch meets 30 conflicts, it should drop its precondition, unless it depends on the stored status."""
+    before_writes(server, lambda: touch(server, WEBSITES, "a"), times=30, subresource="status")
+    async with stepping(server) as step:
+        sent = await step.sends(lambda context: context.patch_status({"a": 1}, *conditions, replace=replace))
+    assert sent == "patch! 409, list, " * 30 + end
+
+
+@pytest.mark.parametrize(
+    ("answer", "expected"),
+    [
+        (CONFLICT, "patch! 409, list"),
+        (faults.status_answer(409, "Conflict", "later", retry_after=60), "patch! 409"),
+        (BROKEN, "patch! 500"),
+    ],
+)
+async def test_a_status_error_that_no_retry_helps(server, answer, expected):
+    """When a status patch fails although its base was current, the error should be raised."""
+    server.faults.add(match(subresource="status"), answer, times=None)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError):
+            await step(lambda context: context.patch_status({"a": 1}))
+    assert step.requests == expected
+
+
+async def test_the_status_of_an_unknown_object(server):
+    """When no cache has the object, a plain status patch should be sent once, without a read or a precondition."""
+    server.add_resource(POOLS)
+    server.create(POOLS, {"metadata": {"name": "p", "namespace": "shop"}})
+    act = patching({"status": {"a": 1}}, POOLS, "p", subresource="status")
+    async with stepping(server) as step:
+        assert await step.sends(act) == "patch"
+        server.faults.add(match(subresource="status"), CONFLICT)
+        with pytest.raises(ApiError, match="409"):
+            await step(act)
+    assert step.requests == "patch 409"
+
+
+async def test_a_status_is_merged(server):
+    """When a status map is patched without replace=True, its other keys should stay."""
+    server.patch(WEBSITES, "a", {"status": {"ports": {"http": 80}}}, namespace="shop")
+    async with stepping(server) as step:
+        await step(lambda context: context.patch_status({"ports": {"https": 443}}))
+    assert server.objects(WEBSITES)[0]["status"] == {"ports": {"http": 80, "https": 443}}
+
+
+async def test_replacing_a_value_of_another_type(server):
+    """When replace=True puts a map in place of a string or the reverse, it should store exactly the new value."""
+    server.patch(WEBSITES, "a", {"status": {"a": "text", "b": {"x": 1}}}, namespace="shop")
+    async with stepping(server) as step:
+        await step(lambda context: context.patch_status({"a": {"x": 1}, "b": "text"}, replace=True))
+    assert server.objects(WEBSITES)[0]["status"] == {"a": {"x": 1}, "b": "text"}
+
+
+async def test_the_reconciled_object_after_an_unknown_outcome(server):
+    """When a write to the reconciled object got no response, the next patch should use its last state and not be skipped."""
+    server.faults.add(match("patch"), BROKEN)
+
+    async def act(context):
+        with pytest.raises(ApiError):
+            await context.patch({"spec": {"domain": "new"}})
+        await context.patch({"spec": {"domain": "a.test"}})
+
+    async def status(context):
+        server.faults.add(match("patch"), BROKEN)
+        with pytest.raises(ApiError):
+            await context.patch({"spec": {"domain": "new"}})
+        await context.patch_status({"a": 1})
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "patch 500, patch"
+        assert await step.sends(status) == "patch 500, patch!"
+
+
+async def test_the_reconciled_object_is_recreated(server):
+    """When the cache already has a new object of the same name, a patch should neither change it nor be skipped for it."""
+
+    async def act(context):
+        recreate(server, WEBSITES, website(size=1))
+        await asyncio.sleep(1)
+        await context.patch({"spec": {"size": 1}})
+
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409.*created again"):
+            await step(act)
+
+
+@pytest.mark.parametrize("target", ["reconciled", "other"])
+@pytest.mark.parametrize("patch", [{"spec": {"a": 1}}, HOLD], ids=["plain", "finalizers"])
+async def test_how_a_missing_object_is_logged(server, caplog, target, patch):
+    """When the patched object keeps being gone, it should be an error only if it is not the reconciled object."""
+    name = "a" if target == "reconciled" else "b"
+    gone = faults.status_answer(404, "NotFound", f'websites.example.test "{name}" not found')
+    server.faults.add(match("patch"), gone, times=None)
+    async with operating(server, lambda _, context: context.patch_object(WEBSITES, name, patch)):
+        await asyncio.sleep(2)
+    assert any(record.levelno == logging.ERROR for record in caplog.records) == (target == "other")
+
+
+# ---------------------------------------------------------------------- scale
+
+
+@pytest.mark.parametrize(
+    ("resource", "patch", "expected"),
+    [
+        (DEPLOYMENTS, {"spec": {"replicas": 1}}, ""),
+        (DEPLOYMENTS, {"spec": {"replicas": 2}}, "patch"),
+        (DEPLOYMENTS, {"spec": {"replicas": 1}, "metadata": {"name": "p"}}, "patch"),
+        (DEPLOYMENTS, {"spec": {"replicas": 1, "paused": True}}, "patch"),
+        (DEPLOYMENTS, {"spec": None}, "patch"),
+        (POOLS, {"spec": {"replicas": 1}}, "patch"),
+    ],
+)
+async def test_when_a_scale_is_compared(server, resource, patch, expected):
+    """When a scale patch may mean other fields than the same patch of the object would, it should not be skipped."""
+    server.add_resource(resource, scale=True)
+    server.create(resource, {"metadata": {"name": "p", "namespace": "shop"}, "spec": {"replicas": 1, "paused": True}})
+    async with stepping(server, owning(resource)) as step:
+        assert await step.sends(patching(patch, resource, "p", subresource="scale")) == expected
+
+
+async def test_a_repeated_scale_of_a_custom_resource(server, caplog):
+    """When a CRD keeps its scale in another field, the Scale should not be compared with the object and seem reverted."""
+    server.add_resource(POOLS, scale=True)
+    server.create(POOLS, {"metadata": {"name": "p", "namespace": "shop"}, "spec": {"size": 1}})
+    async with stepping(server, owning(POOLS)) as step:
+        for number in range(6):
+            scale = {"metadata": server.objects(POOLS)[0]["metadata"] | {"resourceVersion": f"x{number}"}}
+            server.faults.add(match(subresource="scale"), faults.Answer(200, scale | {"spec": {"replicas": 1}}))
+            await step(patching({"spec": {"replicas": 1}}, POOLS, "p", subresource="scale"))
+            touch(server, POOLS, "p")
+    assert warnings(caplog) == []
+
+
+# ---------------------------------------------------------------------- patches that cannot take effect
+
+PRUNED = {"spec": {"size": 1}, "status": {"pruned": True}}  # the server ignores a status in a patch of the object
+
+
+async def test_a_futile_patch(server):
+    """When a pruned patch gets a webhook's change each time, it should be suspended until its fields change or a minute passes."""
+    before_writes(server, lambda: touch(server, WEBSITES, "a"), times=None, name="a")
+
+    def act(context):
+        return context.patch(PRUNED)
+
+    async with stepping(server) as step:
+        assert [await step.sends(act) for _ in range(3)] == ["patch", "patch", ""]
+        server.patch(WEBSITES, "a", {"spec": {"domain": "other"}}, namespace="shop")
+        assert await step.sends(act) == ""
+        server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop")
+        assert [await step.sends(act) for _ in range(3)] == ["patch", "patch", ""]
+        await asyncio.sleep(60)
+        assert await step.sends(act) == "patch"
+
+
+async def test_a_pruned_patch_without_a_webhook(server):
+    """When a pruned patch changes nothing, it causes no loop, so it should not be suspended."""
+    async with stepping(server) as step:
+        assert [await step.sends(lambda context: context.patch(PRUNED)) for _ in range(4)] == ["patch"] * 4
+
+
+@pytest.mark.usefixtures("child")
+async def test_a_patch_beside_changing_data(server):
+    """When only unrelated data changes, a futile patch should stay suspended."""
+    before_writes(server, lambda: touch(server), times=None, name="c")
+    pruned = patching({"metadata": {"generation": 7}})
+    async with stepping(server, owning()) as step:
+        assert [await step.sends(pruned) for _ in range(2)] == ["patch", "patch"]
+        server.patch(CONFIG_MAPS, "c", {"data": {"a": "other"}}, namespace="shop")
+        assert await step.sends(pruned) == ""
+
+
+@pytest.mark.usefixtures("child")
+async def test_a_cache_of_metadata(server):
+    """When the cache has only metadata, it should prove a no-op for labels, and a read should do so for a repeated patch."""
+    async with stepping(server, CACHES["metadata only"]) as step:
+        assert await step.sends(patching({"metadata": {"labels": None}})) == ""
+        assert [await step.sends(patching({"data": {"x": None}})) for _ in range(2)] == ["patch", "list"]
+        with server.drop_events():
+            recreate(server)
+        with pytest.raises(ApiError, match="created again"):
+            await step(patching({"data": {"x": None}}))
+
+
+# ---------------------------------------------------------------------- delete
+
+
+@pytest.mark.parametrize("cache", ["cached", "no cache"])
+async def test_what_a_delete_sends(server, child, cache):
+    """When an object is deleted, its dependents should follow in the background, and a known uid should be the precondition."""
+    async with stepping(server, CACHES[cache]) as step:
+        await step(deleting())
+    precondition = {"preconditions": {"uid": child["metadata"]["uid"]}} if cache == "cached" else {}
+    head = {"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"}
+    assert last_body(server) == head | precondition
+
+
+@pytest.mark.parametrize("known_from", ["a response", "a cache that lacks our write"])
+async def test_an_orphan_deletion_in_progress(server, child, known_from):
+    """When any known state has the finalizer `orphan`, a delete should keep that policy and name that uid."""
+    server.finish_deletions = False
+    server.delete(CONFIG_MAPS, "c", namespace="shop", propagation="Orphan")
+
+    async def act(context):
+        if known_from != "a response":
+            server.faults.add(match("patch"), BROKEN)
+        await asyncio.gather(patching({"data": {"x": "y"}})(context), return_exceptions=True)
+        await deleting()(context)
+
+    async with stepping(server, CACHES["no cache" if known_from == "a response" else "cached"]) as step:
+        await step(act)
+    body = last_body(server)
+    assert (body["propagationPolicy"], body["preconditions"]) == ("Orphan", {"uid": child["metadata"]["uid"]})
+
+
+@pytest.mark.usefixtures("child")
+@pytest.mark.parametrize(
+    "answer",
+    [
+        CONFLICT,
+        faults.status_answer(409, "Conflict", "the ResourceVersion in the precondition does not match"),
+        faults.status_answer(409, "Conflict", "a webhook dislikes this UID"),
+        faults.status_answer(403, "Forbidden", "a policy requires a UID precondition"),
+    ],
+)
+async def test_a_rejected_delete(server, answer):
+    """When a delete is rejected for another reason than a changed uid, it should raise."""
+    server.faults.add(match("delete"), answer)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError):
+            await step(deleting())
+
+
+@pytest.mark.usefixtures("child")
+@pytest.mark.parametrize("uid", ["", "of an earlier object"])
+async def test_a_write_after_a_delete_that_found_nothing(server, uid):
+    """When a delete shows that the cached object is gone, no later write should be skipped on the evidence of that cache."""
+
+    async def act(context):
+        with server.drop_events():
+            if not uid:
+                server.delete(CONFIG_MAPS, "c", namespace="shop")
+        await deleting(uid=uid)(context)
+        await asyncio.gather(patching({"data": {"a": "b"}})(context), return_exceptions=True)
+
+    async with stepping(server, owning()) as step:
+        assert await step.sends(act) == ("delete 409" if uid else "delete 404, patch 404")
+
+
+@pytest.mark.parametrize("finalizers", [[], ["a.test/hold"]], ids=["gone at once", "terminating"])
+async def test_the_uid_of_a_deleted_object(server, finalizers):
+    """When no uid was known before a delete, the write should be recorded with the uid in the response."""
+    uid = server.create(CONFIG_MAPS, config_map(namespace="shop", finalizers=finalizers))["metadata"]["uid"]
+
+    async def act(context):
+        await deleting()(context)
+        return [write.uid for write in context.writes]
+
+    async with stepping(server) as step:
+        assert await step(act) == [uid]
+
+
+@pytest.mark.usefixtures("child")
+async def test_the_uid_from_a_write_of_another_client(server):
+    """When a reconcile has reported a write to an uncached object, its delete should spare a replacement."""
+
+    async def act(context):
+        context.wrote(CONFIG_MAPS, server.patch(CONFIG_MAPS, "c", {"data": {"x": "y"}}, namespace="shop"))
+        recreate(server)
+        await deleting()(context)
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "delete 409"
+
+
+@pytest.mark.usefixtures("child")
+@pytest.mark.parametrize(("cache", "culprit"), [("cached", " by 'test'"), ("no cache", "")])
+async def test_a_fight_over_a_deletion(server, caplog, cache, culprit):
+    """When an object is recreated after each delete, one warning should say so, and by whom if a cache shows that."""
+    entry = {"manager": "test", "operation": "Update", "apiVersion": "v1", "fieldsV1": {"f:data": {}}}
+
+    def create_again():
+        server.create(CONFIG_MAPS, config_map(namespace="shop"))
+        server.patch(CONFIG_MAPS, "c", {"metadata": {"managedFields": [entry]}}, namespace="shop")
+
+    after_writes(server, create_again, name="c")
+    async with stepping(server, CACHES[cache]) as step:
+        for _ in range(6):
+            await step(deleting())
+    (text,) = warnings(caplog)
+    assert f"shop/c is created again{culprit}. To see" in text
+
+
+async def test_deleting_a_terminating_object_again(server, caplog):
+    """When an object stays in Terminating, deleting it in each reconcile should not count as a fight."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop", **HOLD["metadata"]))
+    async with stepping(server, owning()) as step:
+        for _ in range(6):
+            await step(deleting())
+    assert warnings(caplog) == []
