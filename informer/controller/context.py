@@ -1,4 +1,4 @@
-"""The second argument of a reconcile function: the key, and the writes that belong to this run."""
+"""`Context`, the second argument of a reconcile function, through which it writes to the cluster."""
 
 from __future__ import annotations
 
@@ -6,101 +6,134 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Literal, overload
 
 from informer.controller.failures import RetryError, TerminalError
-from informer.controller.writes.apply import Apply
 from informer.controller.writes.conditions import Condition
-from informer.controller.writes.encoder import Body
-from informer.controller.writes.merge_patch import encode
-from informer.controller.writes.patch import Patch
-from informer.controller.writes.run_writer import Own, RunWriter
-from informer.controller.writes.wanted import Wanted
+from informer.controller.writes.encode.body import encode_patch
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.encode.json_values import Body
+from informer.controller.writes.pipeline import execute
+from informer.controller.writes.reconcile_writer import Reconciled, ReconcileWriter
+from informer.controller.writes.verb import Verb
+from informer.controller.writes.verbs.apply import Apply
+from informer.controller.writes.verbs.apply_spec import ApplySpec
+from informer.controller.writes.verbs.delete import Delete
+from informer.controller.writes.verbs.get_or_create import GetOrCreate
+from informer.controller.writes.verbs.patch import FinalizerPatch, ObjectPatch, ScalePatch
+from informer.controller.writes.verbs.status import PlainStatusPatch, StatusPatch
 from informer.core.errors import QuarantinedError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
 
-__all__ = ["Condition", "Context", "RetryError", "TerminalError"]  # the first release defined all of them here
+__all__ = [
+    "Condition",
+    "Context",
+    "RetryError",
+    "TerminalError",
+]  # the first release defined all of these in this module
 
 
 class Context:
-    """One run for one key.
+    """The second argument of a reconcile function. It identifies the reconcile and writes to the cluster.
 
-    Its writes begin only while this process may write, take 30 s at most, and are finished even if the run is cancelled. The
-    key is not handed out again before the caches have seen them. They take JSON's types, times with a zone, `Duration`,
-    `Quantity` and the classes of models; a value without a JSON form is a TypeError that names its field.
+    All write methods follow the same rules:
 
-    The run of a singleton has no object. There, `object`, `patch`, `patch_status` and `event` raise RuntimeError, what is
-    applied gets no owner, and a namespace must be given.
+    - A request is sent only while this process is the leader.
+    - A call takes at most 30 seconds, and runs to completion even if the reconcile is cancelled. Concurrent calls for
+      the same object take effect in the order in which they were made.
+    - The next reconcile of this key waits up to 10 seconds for the caches to see the writes, so it can rely on its listers.
+    - A body may be a dict, an object of the Kubernetes client, or an instance of an attrs, dataclass, msgspec or pydantic
+      class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. A value without a
+      JSON form raises a TypeError that names the field.
+
+    A singleton reconciles no particular object. In a singleton, `object`, `patch`, `patch_status` and `event` raise
+    RuntimeError, new objects get no owner reference, and every write to a namespaced resource must name the namespace.
 
     Attributes:
-        key: `namespace/name`, or `name` when cluster-scoped; the name of a singleton.
-        failures: How often the key has failed in a row.
+        key: The key being reconciled: `namespace/name`, `name` for a cluster-scoped object, or the name of a singleton.
+        failures: The number of consecutive failed reconciles of this key before this one.
     """
 
-    def __init__(self, run: RunWriter, *, failures: int = 0) -> None:
+    def __init__(self, run: ReconcileWriter, *, failures: int = 0) -> None:
         self.key = run.key
         self.failures = failures
         self.read = (run.uid, run.object.resource_version if run.object else "")
         self.writes = run.writes
         self.applied: dict[tuple[Resource, str], tuple[int, str]] = {}
-        self._run = run
+        self._reconcile = run
         self._with_finalizer: KubeObject | None = None
 
     @property
     def object(self) -> KubeObject:
-        """The run's object as it is without a model, with every field.
+        """The object being reconciled, as a `KubeObject` with all of its fields, even if the controller has a model.
 
         Raises:
-            QuarantinedError: It is withheld, which only a finalizer meets.
+            QuarantinedError: The object is invalid and therefore quarantined. This can happen only in a finalizer.
+            RuntimeError: This is the context of a singleton.
         """
-        obj = self._with_finalizer or self._own("object", "read objects from an informer's lister").object
+        obj = self._with_finalizer or self._reconciled("object", "read objects from an informer's lister").object
         if isinstance(obj, QuarantinedObject):
             raise QuarantinedError(obj)
         return obj
 
     @property
     def namespace(self) -> str:
-        """The namespace of this run's object; empty when cluster-scoped."""
-        return self._run.namespace
+        """The namespace of the object being reconciled. Empty for a cluster-scoped object and for a singleton."""
+        return self._reconcile.namespace
 
-    def _own(self, member: str, instead: str) -> Own:
-        if self._run.own is None:
+    def _reconciled(self, member: str, instead: str) -> Reconciled:
+        """Return the object being reconciled. In a singleton, raise an error that says what to do `instead`."""
+        if self._reconcile.reconciled is None:
             raise RuntimeError(f"context.{member} needs the run's object, and a singleton has none; {instead}")
-        return self._run.own
+        return self._reconcile.reconciled
 
-    # ------------------------------------------------------------------ the object of this run
+    # ------------------------------------------------------------------ the object being reconciled
 
     async def patch_status(self, status: Body, /, *conditions: Condition, replace: bool = False) -> None:
-        """Change the status of this run's object by a merge patch; nothing is sent if all of it holds already.
+        """Update the status of the object being reconciled with a JSON merge patch. A no-op is not sent.
+
+        The CRD must enable the status subresource. A conflict with another writer is retried within the call.
 
         Args:
-            status: Members of `status` to set. None removes one, and a map is merged into the one that is there.
-            conditions: Those of other types stay. `observedGeneration` and `lastTransitionTime` are added.
-            replace: Each member that is given has exactly that value afterwards: maps are not merged.
+            status: The fields of `status` to set. None removes a field, a map is merged into the stored map, and a list
+                replaces the stored list.
+            conditions: The conditions to set. Conditions of other types are kept. `observedGeneration` and
+                `lastTransitionTime` are filled in.
+            replace: Give each field in `status` exactly the given value, instead of merging maps. Fields of the status
+                that are not given still stay as they are.
 
         Raises:
-            ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
-            NotLeaderError: The lease is lost, or may be.
+            ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
+                deleted and recreated under the same name.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            RuntimeError: This is the context of a singleton. Use `patch_object` there.
         """
         instead = 'call context.patch_object(resource, name, {"status": …}, subresource="status")'
-        run, resource = self._run, self._own("patch_status", instead).resource
-        call, plain = Patch(run, resource, self.key), run.plain(resource, {"status": status})["status"]
-        await run.perform(resource, self.key, lambda: call.of_own_status(plain, conditions, replace=replace))
+        resource = self._reconciled("patch_status", instead).resource
+        patch = encode_patch(self._reconcile, resource, self.key, {"status": status})
+        await execute(StatusPatch(self._reconcile, resource, self.key, patch, conditions, replace=replace))
 
     async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
-        """Change this run's object by a merge patch; nothing is sent if all of it holds already.
+        """Update the object being reconciled with a JSON merge patch. A no-op is not sent.
 
         Args:
-            patch: What to change; None removes a member, and a list is replaced as a whole.
-            exact: Refused with a conflict if the object was changed since this run has read it.
+            patch: The fields to change. None removes a field, a map is merged into the stored map, and a list replaces
+                the stored list.
+            exact: Use optimistic concurrency. The patch fails with 409 Conflict if anyone else has changed the object
+                since this reconcile read it. Use this when the patch contains a list that is based on the stored list.
+
+        Returns:
+            The object after the patch.
 
         Raises:
-            ApiError: The server refused, or did not answer in time; 409 if there is another object of that name now.
-            NotLeaderError: The lease is lost, or may be.
-            ValueError: An owner reference in it cannot be right.
+            ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
+                deleted and recreated under the same name.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            RuntimeError: This is the context of a singleton. Use `patch_object` there.
+            ValueError: An owner reference in the patch is incomplete or names an owner in another namespace.
         """
-        run, resource = self._run, self._own("patch", "call context.patch_object(resource, name, patch)").resource
-        call, plain = Patch(run, resource, self.key), run.plain(resource, patch)
-        return await run.perform(resource, self.key, lambda: call.of_object(plain, exact=exact))
+        resource = self._reconciled("patch", "call context.patch_object(resource, name, patch)").resource
+        encoded = encode_patch(self._reconcile, resource, self.key, patch)
+        return await _write(ObjectPatch(self._reconcile, resource, self.key, encoded, exact=exact))
 
     # ------------------------------------------------------------------ any object
 
@@ -122,37 +155,42 @@ class Context:
     async def patch_object(
         self, resource: Resource, name: str, patch: Body, /, *, namespace: str = "", subresource: str = ""
     ) -> KubeObject | None:
-        """Change any object by a merge patch, and never create it; nothing is sent if a cache shows that all of it holds.
+        """Update any existing object with a JSON merge patch. A patch that a cache shows to be a no-op is not sent.
+
+        Unlike `apply`, this never creates the object.
 
         Args:
-            resource: What the object is.
-            name: Its name.
-            patch: What to change; None removes a member, and a list is replaced as a whole.
-            namespace: That of this run's object unless it is given.
-            subresource: `"status"` for `{"status": {…}}`, or `"scale"` for `{"spec": {"replicas": 3}}`.
+            resource: The resource of the object.
+            name: The name of the object.
+            patch: The fields to change. None removes a field, a map is merged into the stored map, and a list replaces
+                the stored list.
+            namespace: The namespace of the object. It defaults to that of the object being reconciled.
+            subresource: `"status"` for a patch of the form `{"status": {…}}`, or `"scale"` for a patch such as
+                `{"spec": {"replicas": 3}}`.
 
         Returns:
-            The object; None for a scale.
+            The object after the patch, or None for the scale subresource.
 
         Raises:
-            ApiError: The server refused, or did not answer in time; 404 if there is no such object, 409 if it is another one
-                than the cache has.
-            NotLeaderError: The lease is lost, or may be.
-            ValueError: It has no name or namespace, the subresource would ignore the patch, or an owner reference in it cannot
-                be right.
+            ApiError: The server rejected the write or did not respond in time. The status is 404 if the object does not
+                exist, and 409 if the cached object was deleted and recreated under the same name.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            ValueError: The name or namespace is missing, the patch has fields that the subresource would ignore, or an
+                owner reference is incomplete or names an owner in another namespace.
         """
-        run = self._run
-        key = run.key_of(resource, name, namespace)
-        call, plain = Patch(run, resource, key), run.plain(resource, patch, key=key)
+        reconcile = self._reconcile
+        key = reconcile.key_of(resource, name, namespace)
+        encoded = encode_patch(reconcile, resource, key, patch)
         match subresource:
             case "":
-                return await run.perform(resource, key, lambda: call.of_object(plain))
+                return await _write(ObjectPatch(reconcile, resource, key, encoded))
             case "status":
-                _require_member("status", plain, '{"status": {…}}')
-                return await run.perform(resource, key, lambda: call.of_status(plain))
+                _require_field("status", encoded, '{"status": {…}}')
+                return await _write(PlainStatusPatch(reconcile, resource, key, encoded))
             case "scale":
-                _require_member("spec", plain, '{"spec": {"replicas": 3}}')
-                return await run.perform(resource, key, lambda: call.of_scale(plain))
+                _require_field("spec", encoded, '{"spec": {"replicas": 3}}')
+                await execute(ScalePatch(reconcile, resource, key, encoded))
+                return None
         raise ValueError(f'subresource is {subresource!r}; it must be "status" or "scale", or be left out')
 
     async def apply(
@@ -166,115 +204,177 @@ class Context:
         shared: bool = False,
         take_fields_of: Iterable[str] = (),
     ) -> KubeObject:
-        """Create an object or bring it to this state (server-side apply); nothing is sent while these fields are unchanged.
+        """Create or update an object with server-side apply. An apply that a cache shows to be a no-op is not sent.
+
+        The field manager is the name of the `Manager`. A field that the operator applied earlier and that is missing
+        from this body is removed. If another field manager owns a field in the body, the apply takes that field over.
 
         Args:
-            resource: What the object is.
-            body: The fields that this controller decides about, `metadata.name` among them. The namespace is that of this
-                run's object unless it is given.
-            owned: It is deleted together with this run's object. Owner references in the body count instead.
-            adopt: For an object that this operator has not made: False leaves it alone and raises, True takes it over. By
-                default it is taken over with a warning.
-            shared: The body is only this run's object's share of the fields, and the object is not owned. A body with nothing
-                but a name takes the share back, and creates nothing.
-            take_fields_of: Field managers, such as that of an earlier operator, whose fields first become ours. Those that
-                are not in the body are then removed. Their finalizers stay.
+            resource: The resource of the object.
+            body: All fields that this controller manages, including `metadata.name`. The namespace defaults to that of
+                the object being reconciled.
+            owned: Add an owner reference that makes the object being reconciled the controller, so that Kubernetes
+                deletes both together. If the body has `metadata.ownerReferences`, those are used instead.
+            adopt: What to do with an existing object that this operator did not create. False leaves it unchanged and
+                raises ValueError. True adopts it. By default it is adopted with a warning.
+            shared: Use a separate field manager for each reconciled object, so that many reconciles can contribute
+                fields to one object. No owner reference is added. To remove this reconcile's fields again, apply a body
+                that has only a name. Such an apply never creates the object.
+            take_fields_of: Field managers, such as that of a previous operator, whose fields this operator takes over
+                first. Those of their fields that are not in the body are then removed, except for finalizers.
+
+        Returns:
+            The object after the apply. If the apply was a no-op, this is the cached object.
 
         Raises:
-            ApiError: The server refused, or did not answer in time; 409 if the object was replaced or its owner was deleted.
-            NotLeaderError: The lease is lost, or may be.
-            ValueError: It has no name or namespace, belongs to another controller, is not to be adopted, or cannot have this
-                owner, which is in another namespace; or a share is to take fields.
-            RetryError: It belongs to an object that had this one's name before, and is about to be deleted with it.
+            ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
+                deleted and recreated under the same name, or if its owner was deleted.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            ValueError: The name or namespace is missing, the object belongs to another controller, it would be adopted
+                despite `adopt=False`, its owner is in another namespace, or `shared` and `take_fields_of` are combined.
+            RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
+                is about to be garbage collected.
         """
-        run = self._run
-        wanted = Wanted.of(run, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of)
-        found = await Apply.perform(run, wanted)
-        self.applied[resource, wanted.key] = (wanted.digest, found.resource_version)
-        return found
+        spec = ApplySpec.of(
+            self._reconcile, resource, body, owned=owned, adopt=adopt, shared=shared, take_fields_of=take_fields_of
+        )
+        result = await _write(Apply(self._reconcile, spec))
+        self.applied[resource, spec.key] = (spec.digest, result.resource_version)
+        return result
 
     async def get_or_create(self, resource: Resource, body: Body, /) -> KubeObject:
-        """Return the object of this name unchanged, or create it if there is none: for a generated password, say.
+        """Return an existing object unchanged, or create it if it does not exist.
 
-        This run's object owns it only if this call has created it. Arguments and exceptions are those of `apply`.
+        Use this for an object that must be created only once, such as a Secret with a generated password. The object
+        being reconciled becomes the owner only if this call creates the object.
+
+        Args:
+            resource: The resource of the object.
+            body: The object to create, including `metadata.name`. The namespace defaults to that of the object being
+                reconciled. If the body has `metadata.ownerReferences`, those are used instead of the default owner.
+
+        Returns:
+            The existing object, whoever created it, or the new object.
+
+        Raises:
+            ApiError: The server rejected the write or did not respond in time. The status is 409 if the owner was deleted.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            ValueError: The name or namespace is missing, or the owner is in another namespace.
+            RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
+                is about to be garbage collected.
         """
-        return await Apply.get_or_create(self._run, Wanted.of(self._run, resource, body, adopt=False))
+        return await _write(GetOrCreate(self._reconcile, resource, body))
 
     async def delete(self, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "") -> None:
-        """Delete an object; one that is gone already is fine.
+        """Delete an object, and let the garbage collector delete its dependents. An object that does not exist is no error.
 
         Args:
-            resource: What the object is.
-            name: Its name.
-            namespace: That of this run's object unless it is given.
-            uid: Only the object with this uid; by default the one that a cache knows, so that a new one of the same name stays.
+            resource: The resource of the object.
+            name: The name of the object.
+            namespace: The namespace of the object. It defaults to that of the object being reconciled.
+            uid: Delete the object only if it has this uid. It defaults to the last uid that this process has seen, if
+                any, so that a newer object of the same name is not deleted by mistake.
 
         Raises:
-            ApiError: The server refused, or did not answer in time.
-            NotLeaderError: The lease is lost, or may be.
-            ValueError: It has no name, or no namespace where it needs one.
+            ApiError: The server rejected the request or did not respond in time.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            ValueError: The name is missing, or the resource is namespaced and there is no namespace.
         """
-        await self._run.delete(resource, self._run.key_of(resource, name, namespace), uid)
+        await execute(Delete(self._reconcile, resource, self._reconcile.key_of(resource, name, namespace), uid))
 
     def wrote(self, resource: Resource, answer: Mapping[str, Any] | Any, /) -> None:
-        """Name a write that was made with another client, so that the key comes again only once the caches have seen it.
+        """Report a write made with another client, so that the next reconcile waits until the caches have seen it.
 
         Args:
-            resource: What was written.
-            answer: What the server returned: a dictionary, or an object of the client's such as `V1Pod`.
+            resource: The resource that was written.
+            answer: The object that the server returned, as a dict or as an object of the client such as `V1Pod`.
 
         Raises:
-            ValueError: It has no name and version.
+            ValueError: The object has no name or no resourceVersion.
         """
-        text = encode(answer if isinstance(answer, Mapping) else _plain(answer))
+        text = canonical_json(answer if isinstance(answer, Mapping) else _metadata_of(answer))
         found = KubeObject.parse(text)
         if not found.resource_version:
             raise ValueError(f"the answer about {found.key} has no resource version")
-        self._run.add_write(resource, found, is_state=False)  # it may be a Scale, or have lost fields in a model
+        # The response may be a Scale, or may have lost fields in a model class, so it cannot stand for the object.
+        self._reconcile.add_write(resource, found, is_whole_object=False)
 
     def check_leader(self) -> None:
-        """To be called right before a change outside of the cluster.
+        """Raise unless this process is still the leader. Call this immediately before a change outside the cluster.
+
+        The write methods of this class make the same check themselves.
 
         Raises:
-            NotLeaderError: The lease is lost, or may be.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
         """
-        self._run.writer.leadership.check()
+        self._reconcile.writer.leadership.check()
 
     def event(self, reason: str, message: str, *, warning: bool = False) -> None:
-        """Tell people about this run's object: `kubectl describe` shows it. It never waits, and raises only in a singleton."""
-        own = self._own("event", "write a log line instead")
-        self._run.writer.events.record(own.resource, own.object, reason, message, warning=warning)
+        """Record a Kubernetes Event about the object being reconciled, which `kubectl describe` shows.
 
-    # ------------------------------------------------------------------ for the controller
+        The Event is written in the background, and a failure to write it is only logged. A repeated Event increments
+        the count of the existing one. An object gets at most 25 Events at once, and then one every five minutes.
+
+        Args:
+            reason: The cause as one word in CamelCase, such as `Published`.
+            message: A sentence for people to read. It is truncated to about 1,000 bytes.
+            warning: Give the Event the type Warning instead of Normal.
+
+        Raises:
+            RuntimeError: This is the context of a singleton.
+        """
+        reconciled = self._reconciled("event", "write a log line instead")
+        self._reconcile.writer.events.record(reconciled.resource, reconciled.object, reason, message, warning=warning)
+
+    # ------------------------------------------------------------------ used by the controller runtime
 
     async def set_finalizer(self, name: str, *, present: bool, formerly: Collection[str] = ()) -> KubeObject:
-        """Add a finalizer to this run's object or remove it, and remove its former names. Others stay, or it is a conflict."""
-        run, resource = self._run, self._own("set_finalizer", "call context.patch_object").resource
-        call = Patch(run, resource, self.key)
-        found = await run.perform(resource, self.key, lambda: call.of_finalizers(name, formerly, present=present))
-        self._with_finalizer = found
-        return found
+        """Add or remove a finalizer on the object being reconciled. `Controller.finalizer` does this for you.
+
+        Args:
+            name: The name of the finalizer.
+            present: True to add it, False to remove it.
+            formerly: Earlier names of the finalizer, which the same write removes. All other finalizers are kept.
+
+        Returns:
+            The object after the patch.
+
+        Raises:
+            ApiError: The server rejected the write. The status is 409 if the object has changed since it was read.
+        """
+        self._reconciled("set_finalizer", "call context.patch_object")
+        self._with_finalizer = await _write(FinalizerPatch(self._reconcile, name, formerly, present=present))
+        return self._with_finalizer
 
     async def finish_writes(self) -> None:
-        """Wait for the writes that go on after the run was cancelled."""
-        await self._run.finish()
+        """Wait for the writes that are still in flight after the reconcile was cancelled."""
+        await self._reconcile.calls.finish()
 
     def cancel_writes(self) -> None:
-        """Cut off the writes that are under way: another process may be the leader."""
-        self._run.cancel()
+        """Cancel the writes that are in flight, because another process may have become the leader."""
+        self._reconcile.calls.cancel()
 
     @property
     def writing(self) -> bool:
-        """A write is under way, though the run has ended."""
-        return bool(self._run.under_way)
+        """Whether a write is in flight. That can be the case even after the reconcile function has ended."""
+        return bool(self._reconcile.calls.in_flight)
 
 
-def _require_member(member: str, patch: Mapping[str, Any], example: str) -> None:
-    if member not in patch or patch.keys() - {member, "apiVersion", "kind", "metadata"}:
+async def _write(verb: Verb) -> KubeObject:
+    """Execute a verb that always results in an object, which is every verb except `Delete`."""
+    result = await execute(verb)
+    assert result is not None
+    return result
+
+
+def _require_field(field: str, patch: Mapping[str, Any], example: str) -> None:
+    """Raise ValueError unless a patch sets `field` and nothing that the subresource would silently ignore."""
+    if field not in patch or patch.keys() - {field, "apiVersion", "kind", "metadata"}:
         raise ValueError(f"a patch of this subresource has the form {example}; this one has {sorted(patch)}")
 
 
-def _plain(answer: Any) -> dict[str, Any]:
+def _metadata_of(answer: Any) -> dict[str, Any]:
+    """Return the identifying metadata of a client object, such as a `V1Pod`."""
     metadata = getattr(answer, "metadata", None)
     return {
         "kind": "PartialObjectMetadata",

@@ -18,9 +18,9 @@ from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
 from informer.controller.unselected import Unselected
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writes.owner_references import set_deferred_owners
-from informer.controller.writes.run_writer import FOREGROUND, ORPHAN, RunWriter
-from informer.controller.writes.writer import Writer
+from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
+from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
+from informer.controller.writes.send.writer import Writer
 from informer.core.changes import Removed
 from informer.core.errors import (
     ApiError,
@@ -268,7 +268,7 @@ class Controller(Runner, Generic[M]):
                 return
         free.release()
 
-    async def _call(self, context: Context, writes: RunWriter) -> Requeue | None:
+    async def _call(self, context: Context, writes: ReconcileWriter) -> Requeue | None:
         """Call the finalize function if the object is being deleted, and otherwise the reconcile function."""
         obj = writes.object
         assert obj is not None
@@ -297,7 +297,7 @@ class Controller(Runner, Generic[M]):
             self._rate_limit.start(obj.key)  # Adding the finalizer took time, so the rate limit counts from here.
         return await checked_result(self._reconcile(self._argument(obj, writes), context), self._reconcile)
 
-    def _argument(self, obj: KubeObject | QuarantinedObject, writes: RunWriter) -> Any:
+    def _argument(self, obj: KubeObject | QuarantinedObject, writes: ReconcileWriter) -> Any:
         """Return the object to pass to the caller's function. A model is instantiated anew, as the function may modify
         it.
         """

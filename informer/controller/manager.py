@@ -35,7 +35,8 @@ from informer.controller.signals import on_signals
 from informer.controller.singleton import Pass, Singleton, SingletonRunner
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
-from informer.controller.writes.writer import KindLookup, Writer
+from informer.controller.writes.send.kinds import KindLookup
+from informer.controller.writes.send.writer import Writer
 from informer.core import logs
 from informer.core._aio import plain
 from informer.core.functions import require_takes

@@ -12,7 +12,7 @@ from informer.controller.failures import TerminalError, is_expected, is_namespac
 from informer.controller.leaderelection.elector import NotLeaderError
 from informer.controller.run import RunTimeoutError
 from informer.controller.workqueue import WorkItem
-from informer.controller.writes.run_writer import RunWriter
+from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.core.errors import (
     ApiError,
     InformerError,
@@ -39,7 +39,7 @@ class Reporter:
         self,
         item: WorkItem[str],
         outcome: Requeue | Exception | None,
-        writes: RunWriter,
+        writes: ReconcileWriter,
         *,
         seconds: float,
         delay: float | None,
@@ -63,7 +63,7 @@ class Reporter:
         _log.warning(text, self.name, key, cause, extra={"controller": self.name, "key": key})
 
     def _log_failure(
-        self, item: WorkItem[str], error: Exception, writes: RunWriter, delay: float | None, *, deleted: bool
+        self, item: WorkItem[str], error: Exception, writes: ReconcileWriter, delay: float | None, *, deleted: bool
     ) -> None:
         if isinstance(error, NotLeaderError):
             return  # `Manager.run` reports the lost leadership once, for all reconciles.
@@ -80,7 +80,7 @@ class Reporter:
         elif isinstance(error, TerminalError):
             follows = "it is not tried again before something changes"
         else:
-            rest = writes.history.rest_seconds(writes.object)
+            rest = writes.history.wait_seconds(writes.object)
             attempt = "with the next start" if delay is None else f"in {max(delay, rest):.1f} s"
             follows = f"failure {item.failures + 1} in a row; next attempt {attempt}"
         _log.log(

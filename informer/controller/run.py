@@ -1,4 +1,4 @@
-"""One run for one key: the call of the author's function, what it has written, and what has changed since it began."""
+"""`Run`: one reconcile of one key, from calling the reconcile function until the caches have seen its writes."""
 
 from __future__ import annotations
 
@@ -13,8 +13,9 @@ from eviction import Requeue
 from informer.cache.handlers import Registration
 from informer.cache.store import Cache
 from informer.controller.failures import most_serious
-from informer.controller.writes.run_writer import RunWriter
-from informer.controller.writes.writer import Write
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.record.results import Write
+from informer.controller.writes.send.writer import scope_of
 from informer.core.errors import InformerError
 from informer.core.objects import KubeObject
 from informer.core.tasks import create_task
@@ -25,32 +26,33 @@ from informer.informers.shared_informer import SharedInformer
 _log = logging.getLogger("informer.controller")
 
 SEEN_SECONDS = 10.0
-"""How long a key waits for the caches to see what its last run wrote."""
+"""How long the next reconcile of a key waits at most for the caches to see the writes of the previous one."""
 _CANCELLED_SECONDS = 5.0
-"""After so long, the log names a run that does not end although it was cancelled."""
+"""If a cancelled reconcile is still running after this time, an error is logged."""
 
 
 class RunTimeoutError(TimeoutError):
-    """The run took longer than the controller's `timeout`, and not something that it waited for."""
+    """The reconcile exceeded the controller's `timeout`. This is distinct from a TimeoutError that it raised itself."""
 
 
 class Run:
-    """Calls the author's function in a task of its own, so that neither a cancellation nor a timeout reaches anything else.
+    """Runs the reconcile function in a task of its own, so that cancelling it affects nothing else.
 
     Args:
-        call: The call.
-        writes: Sends what the function writes.
-        timeout: Seconds after which it is cancelled.
-        name: For the log.
+        call: The coroutine that calls the reconcile function.
+        writes: Tracks the writes that the function makes.
+        timeout: Seconds after which the function is cancelled.
+        name: The prefix for log messages, which names the controller.
 
     Attributes:
-        writes: The same.
-        task: In which the function is called.
-        changes: Uid and version of each object that handlers have heard of since it began; the version is empty for one that is gone.
+        writes: Tracks the writes that the function makes.
+        task: The task in which the function runs.
+        changes: The uid and resourceVersion of each watch event for this key since the reconcile began. The version is
+            empty if the object was deleted.
     """
 
     def __init__(
-        self, call: Coroutine[Any, Any, Requeue | None], writes: RunWriter, *, timeout: float, name: str
+        self, call: Coroutine[Any, Any, Requeue | None], writes: ReconcileWriter, *, timeout: float, name: str
     ) -> None:
         self.writes = writes
         self._clock = asyncio.get_running_loop().time
@@ -61,30 +63,30 @@ class Run:
         self._name = name
         self._timed_out = False
         self._skips_caches = False
-        self._unseen: asyncio.Timeout | None = None  # while the caches have not seen its writes
+        self._unseen: asyncio.Timeout | None = None  # set only during `wait_for_caches`
 
     @property
     def active(self) -> bool:
-        """The function has not returned."""
+        """Whether the reconcile function is still running."""
         return not self.task.done()
 
     @property
     def seconds(self) -> float:
-        """Seconds since its begin; safe from any thread."""
+        """The seconds since the reconcile began. This may be read from any thread."""
         return self._clock() - self._started
 
     @property
     def ignores_cancellation(self) -> bool:
-        """It was cancelled because it took too long, and has not ended yet."""
+        """Whether the function was cancelled for exceeding its timeout and is still running."""
         return self._timed_out and self.active
 
     @property
     def deleted(self) -> bool:
-        """Its object was deleted since it began."""
-        return self.writes.own is not None and (self.writes.uid, "") in self.changes
+        """Whether the reconciled object was deleted after the reconcile began."""
+        return self.writes.reconciled is not None and (self.writes.uid, "") in self.changes
 
     async def end(self) -> None:
-        """Return once the function has; it is cancelled when it takes too long."""
+        """Wait for the reconcile function to end, and cancel it if it exceeds the timeout."""
         await asyncio.wait([self.task], timeout=self._timeout)
         if not self.active:
             return
@@ -97,29 +99,33 @@ class Run:
             await asyncio.wait([self.task])
 
     async def cancel(self) -> None:
-        """Cancel the function, cut off its writes, and wait for its end."""
-        self.writes.cancel()
+        """Cancel the reconcile function and its pending writes, and wait for the function to end."""
+        self.writes.calls.cancel()
         self.task.cancel()
         await asyncio.wait([self.task])
         if not self.task.cancelled():
-            self.task.exception()  # mostly NotLeaderError, which asyncio would log as never retrieved
+            self.task.exception()  # usually NotLeaderError; asyncio would log it as "never retrieved"
 
     async def wait_for_caches(self, informers: Sequence[SharedInformer[Any]], handlers: Sequence[Registration]) -> None:
-        """Finish the writes, and return once the caches have them and the controller's handlers have heard of them."""
-        await self.writes.finish()
+        """Wait until the pending writes have finished, the caches have seen them, and the handlers have been called.
+
+        This gives the next reconcile read-your-writes consistency. The wait for the caches ends after `SEEN_SECONDS`.
+        """
+        await self.writes.calls.finish()
         if not self.writes.writes:
             return
-        # A connection that has died in silence is otherwise noticed after 75 s, in which each run reads an old cache.
+        # A write that has not arrived halfway through suggests a dead watch connection. The idle timeout would notice
+        # that only after 75 s, and every reconcile would read a stale cache until then.
         halfway = asyncio.get_running_loop().call_later(SEEN_SECONDS / 2, self._reconnect, informers)
         try:
             async with asyncio.timeout(0.0 if self._skips_caches else SEEN_SECONDS) as self._unseen:
                 for informer in informers:
                     await _seen(informer, self.writes.writes)
-                self.writes.known.on_caches_have(self.writes.writes)
-                while any(handler.backlog for handler in handlers):  # noqa: ASYNC110 - never but after a large list
+                self.writes.observed.on_caches_have(self.writes.writes)
+                while any(handler.backlog for handler in handlers):  # noqa: ASYNC110 - a backlog is rare
                     await asyncio.sleep(0.001)
         except TimeoutError:
-            self.changes |= self._written()
+            self.changes |= self._written()  # so that the key is reconciled again, as the watch events would cause
             if not self._skips_caches:
                 text = "%s: the caches have not seen what was written for %s within %g s; going on without"
                 _log.warning(text, self._name, self.writes.key, SEEN_SECONDS)
@@ -128,19 +134,20 @@ class Run:
             self._unseen = None
 
     def _reconnect(self, informers: Sequence[SharedInformer[Any]]) -> None:
+        """Reopen the watches of the written resources if they have been silent."""
         written = {write.resource for write in self.writes.writes}
         for informer in informers:
             if informer.resource in written:
                 informer.reconnect(silent_for=SEEN_SECONDS / 2)
 
     def skip_caches(self) -> None:
-        """Wait for no cache, now or later."""
+        """Stop waiting for the caches, because the controller is shutting down. This also affects a later wait."""
         self._skips_caches = True
         if self._unseen is not None:
             self._unseen.reschedule(self._clock())
 
     def outcome(self) -> Requeue | Exception | None:
-        """The function's result, or what became of the run instead."""
+        """Return the result of the reconcile function, or the exception that describes its failure."""
         if self._timed_out:
             return RunTimeoutError(f"it took longer than {self._timeout:g} s and was cancelled")
         if self.task.cancelled():
@@ -153,45 +160,57 @@ class Run:
         return most_serious(error)
 
     def is_outdated(self, *, failed: bool) -> bool:
-        """Something has changed that it has not read. After a failure its own writes do not count: they come with the retry."""
+        """Return whether a change arrived during the reconcile, so that the key must be queued again immediately.
+
+        After a failure, the reconcile's own writes do not count. Otherwise they would bypass the backoff.
+        """
         return bool(self._unread() - (self._written() if failed else set()))
 
     def warn_of_loop(self, *, failed: bool) -> None:
-        """Log once if too many runs in a row have each caused the next by their own writes."""
-        history, unread, written = self.writes.history, self._unread(), self._written()
-        if failed or history.quarrels or not unread & written:
-            history.loop.runs = 0
-        elif unread <= written and (found := history.loop.add_run()):
-            self.writes.writer.warn_once(f"{self._name}: {found[0]}", (self._name, found[1]))
+        """Warn once if too many consecutive reconciles have each triggered the next one by their own writes."""
+        history = self.writes.history
+        unread = self._unread()
+        written = self._written()
+        if failed or history.fights or not unread & written:
+            history.hot_loop.reconciles = 0  # a backoff applies, or this reconcile has not triggered the next one
+            return
+        if not unread <= written:
+            return  # another writer's change would have triggered the next reconcile anyway
+        warning = history.hot_loop.count_reconcile()
+        if warning:
+            self.writes.writer.warn_once(f"{self._name}: {warning.text}", (self._name, warning.same_as))
 
     def _unread(self) -> set[tuple[str, str]]:
+        """Return the watch events since the reconcile began, except one for the state that it was given."""
         obj = self.writes.object
         return self.changes - {(obj.uid, obj.resource_version)} if obj else self.changes
 
     def _written(self) -> set[tuple[str, str]]:
+        """Return the watch events that this reconcile's own writes cause."""
         return {state for write in self.writes.writes for state in write.states}
 
 
 def is_terminating(obj: object) -> bool:
-    """It is an object that is being deleted."""
+    """Return whether a value is a `KubeObject` that has a deletionTimestamp."""
     return isinstance(obj, KubeObject) and obj.metadata.deletion_timestamp is not None
 
 
 async def _seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
-    """Return once a cache has what was written, or something newer; at once for objects that it does not follow."""
+    """Wait until an informer's cache has seen the writes. Writes to objects that it does not watch are ignored."""
     resource = informer.resource
-    for write in reversed(writes):  # the cache mostly has the earlier ones by then
+    for write in reversed(writes):  # once the last write has arrived, the earlier ones usually need no wait
         if (write.resource.group, write.resource.plural) != (resource.group, resource.plural):
             continue
-        scope = informer.scopes.get("") or informer.scopes.get(write.key.rpartition("/")[0])
+        scope = scope_of(informer, write.key.rpartition("/")[0])
         if scope is None or (not scope.cache.synced and scope.last_error is not None):
-            continue  # no run can read an old state there
-        with suppress(ValueError, InformerError):  # a namespace that is followed no more
+            continue  # there is no readable cache, so no reconcile can read a stale state from it
+        with suppress(ValueError, InformerError):  # the informer has stopped watching this namespace
             if write.object is None or write.removed:
                 await waiting.for_object(scope, write.key, partial(_is_deleted, write), None)
-            elif is_decimal(write.version):  # others have no order
+            elif is_decimal(write.version):  # other resourceVersions cannot be compared
                 has_it = partial(_has_version, scope.cache, int(write.version))
-                # A Scale has no labels, and a write may take an object out of the selection.
+                # Also wait if the key is cached but the response does not match the selector. The response may be a
+                # Scale, which has no labels, or the write may have moved the object out of the selector.
                 if not has_it() and (write.key in scope.cache.state.items or informer.selects(write.object) is True):
                     await scope.cache.wait(has_it)
 
@@ -201,4 +220,5 @@ def _has_version(cache: Cache[Any], version: int) -> bool:
 
 
 def _is_deleted(write: Write, obj: object) -> bool:
+    """Return whether a cached value reflects a deletion. After a DELETE, it is enough that the object is terminating."""
     return obj is None or getattr(obj, "uid", "") != write.uid or (not write.removed and is_terminating(obj))

@@ -21,9 +21,10 @@ from informer.controller.reporting import Reporter
 from informer.controller.run import Run
 from informer.controller.triggers import BACKGROUND, Triggers
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writes.history import History, RateLimit
-from informer.controller.writes.run_writer import Own, RunWriter
-from informer.controller.writes.writer import Writer
+from informer.controller.writes.reconcile_writer import Reconciled, ReconcileWriter
+from informer.controller.writes.record.history import History
+from informer.controller.writes.record.rate_limit import RateLimit
+from informer.controller.writes.send.writer import Writer
 from informer.core._aio import TimeSlice
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -87,7 +88,7 @@ class Runner(ABC):
         """Return the coroutine that processes a key. If there is nothing to do now, release the key and return None."""
 
     @abstractmethod
-    async def _call(self, context: Context, writes: RunWriter) -> Requeue | None:
+    async def _call(self, context: Context, writes: ReconcileWriter) -> Requeue | None:
         """Call the caller's function for one reconcile."""
 
     def _helpers(self) -> Iterable[Work]:
@@ -136,7 +137,7 @@ class Runner(ABC):
     def _postpone(self, queue: WorkQueue[str], item: WorkItem[str], obj: KubeObject | QuarantinedObject | None) -> bool:
         """Requeue a key with a delay if it is being rate-limited or throttled, and return whether it was requeued."""
         history = self._histories.get(item.key)
-        seconds = max(self._rate_limit.wait_seconds(item.key), history.rest_seconds(obj) if history else 0.0)
+        seconds = max(self._rate_limit.wait_seconds(item.key), history.wait_seconds(obj) if history else 0.0)
         if seconds:
             queue.postpone(item, seconds)
         return bool(seconds)
@@ -168,8 +169,12 @@ class Runner(ABC):
         uid = "" if obj is None else obj.uid
         if history is None or history.uid != uid:
             history = History(uid)
-        own = None if self.informer is None or obj is None else Own(self.informer.resource, obj, self.informer.reader)
-        writes = RunWriter(writer, self.name, item.key, history, own)
+        own = (
+            None
+            if self.informer is None or obj is None
+            else Reconciled(self.informer.resource, obj, self.informer.reader)
+        )
+        writes = ReconcileWriter(writer, self.name, item.key, history, own)
         context = Context(writes, failures=item.failures)
         run = self._runs[item.key] = Run(
             self._call(context, writes), writes, timeout=self._timeout, name=f"controller {self.name}"
@@ -182,7 +187,7 @@ class Runner(ABC):
             seconds = run.seconds
             await run.wait_for_caches(writer.informers(), self._triggers.handlers)
         except asyncio.CancelledError:  # The Lease was lost, or the process is shutting down.
-            if run.active or writes.under_way:
+            if run.active or writes.calls.in_flight:
                 # Let the Lease expire instead of releasing it. A thread that the reconcile started may continue, and an
                 # interrupted write may still reach the server.
                 writer.leadership.keep_lease()
@@ -192,13 +197,15 @@ class Runner(ABC):
             del self._runs[item.key]
         self._finish(queue, item, run, writes, seconds)
 
-    def _finish(self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: RunWriter, seconds: float) -> None:
+    def _finish(
+        self, queue: WorkQueue[str], item: WorkItem[str], run: Run, writes: ReconcileWriter, seconds: float
+    ) -> None:
         """Release a key to the queue with its outcome, and report that outcome."""
         outcome = run.outcome()
         history = writes.history
         run.warn_of_loop(failed=isinstance(outcome, Exception))
-        if quarrel := history.end_run(writes.object, outcome, self._backoff):
-            self._reporter.slowed_down(item.key, quarrel)
+        if fight := history.end_reconcile(writes.object, outcome, self._backoff):
+            self._reporter.slowed_down(item.key, fight)
         if not history.is_empty:
             self._histories[item.key] = history
         deleted = run.deleted

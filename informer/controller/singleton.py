@@ -14,7 +14,7 @@ from informer.controller.context import Context
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import require_all_objects
 from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
-from informer.controller.writes.writer import Writer
+from informer.controller.writes.send.writer import Writer
 from informer.informers.shared_informer import SharedInformer
 
 T = TypeVar("T")

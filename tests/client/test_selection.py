@@ -12,7 +12,7 @@ import pytest
 from attrs import evolve
 
 from informer import InformerFactory, InformerOptions, KubeObject, Resource, SharedInformer
-from informer.controller.writes.writer import Writer
+from informer.controller.writes.send.writer import Writer
 from informer.testing import End, FakeApiServer, faults, match
 from tests.support import WIDGETS
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from informer import ApiError, KubeObject, Resource, checks
 from informer.controller import Backoff, Condition, Context, Manager
-from informer.controller.writes.merge_patch import holds
+from informer.controller.writes.noop.merge_patch import is_noop
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config_map, once, operating, website, writes
 
@@ -425,7 +425,7 @@ def exactly(value: Any) -> Any:
 def test_patches_in_vain(found: Any, patch: Any) -> None:
     """When a merge patch would change nothing, it should be known before it is sent, and never of one that would."""
     found = found if isinstance(found, dict) else {"a": found}
-    assert holds(found, patch) == (exactly(merged(found, patch)) == exactly(found))
+    assert is_noop(found, patch) == (exactly(merged(found, patch)) == exactly(found))
 
 
 async def test_the_field_manager(server: FakeApiServer) -> None:

@@ -23,7 +23,7 @@ from informer.client.http import batching, body
 from informer.codec import raw_json
 from informer.controller import Backoff, LeaderElector, Manager
 from informer.controller.run import SEEN_SECONDS
-from informer.controller.writes import history
+from informer.controller.writes.record import history, rate_limit
 from informer.degraded import quarantine_log
 from informer.informers import waiting
 from informer.listerwatcher import timeouts
@@ -127,8 +127,8 @@ EXPECTED: dict[str, dict[str, str]] = {
         "Backoff after a failed reconcile": f"{Backoff().initial:g} s, doubling, plus up to "
         f"{100 * Backoff().jitter:g} % jitter; at most {Backoff(rng=lambda: 0.99).delay(100):g} s including the jitter",
         "Backoff while another client keeps reverting a write": "the same as after a failure, "
-        f"but at most {history.QUARREL_SECONDS:g} s",
-        "Rate limit for reconciles of one object": f"{history.RUNS_PER_SECOND} per second",
+        f"but at most {history.FIGHT_SECONDS:g} s",
+        "Rate limit for reconciles of one object": f"{rate_limit.RECONCILES_PER_SECOND} per second",
         "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
         "Delay of the next reconcile, if `Retry-After` exceeds that timeout": "as requested, "
         f"but at most {backoff.RETRY_AFTER_CAP:g} s",

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.body import BodyMaker, OwnModel, Target
+from informer.controller.writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
 from informer.core.problems import Path
 from informer.models.reader import Reader
 from informer.testing.apiserver.patches import merge_patch
@@ -36,8 +36,10 @@ def stored(spec: Any) -> KubeObject:
 def sent(reader: Reader[Any], obj: KubeObject, spec: Any, *, applies: bool = False) -> Any:
     """The spec that a run for that object sends."""
     writer = SimpleNamespace(api=None, informers=list, warn_once=lambda *_: None)
-    maker = BodyMaker(writer, OwnModel(THINGS, obj, reader, None), THINGS, applies, lambda _: Target(obj, True))
-    return maker.plain({"metadata": METADATA, "spec": spec})["spec"]
+    maker = InstanceWriter(
+        writer, ReconciledModel(THINGS, obj, reader, None), THINGS, applies, lambda _: StoredObject(obj, True)
+    )
+    return maker.encode({"metadata": METADATA, "spec": spec})["spec"]
 
 
 def changed(value: Any, path: Path, new: Any) -> Any:

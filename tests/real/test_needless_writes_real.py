@@ -15,7 +15,7 @@ from attrs import evolve
 
 from informer import ApiError, KubeObject, Resource
 from informer.client.http.single_request import request
-from informer.controller.writes.managed_fields import holds_exactly
+from informer.controller.writes.noop.server_side_apply import matches_body
 from tests.controller.operating import CONFIG_MAPS
 from tests.controller.writes.judge import APPLY, Judge
 from tests.real.clusters import CRDS, GIVE_UP_SECONDS, MERGE, Cluster, wait_until
@@ -138,7 +138,7 @@ async def test_needless_applies(cluster: Cluster, resource):
         return obj.get("spec"), obj.get("data"), metadata.get("labels"), annotations, applied
 
     def holds(stored, body):
-        return holds_exactly(KubeObject.parse(json.dumps(stored).encode()), "ours", resource.api_version, named(body))
+        return matches_body(KubeObject.parse(json.dumps(stored).encode()), "ours", resource.api_version, named(body))
 
     async def judge(stored):
         for mutated in (body, *mutations(body, stored)):

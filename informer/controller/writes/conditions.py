@@ -1,4 +1,4 @@
-"""The entries of `status.conditions`."""
+"""`Condition`, and the rules for merging conditions into `status.conditions`."""
 
 from __future__ import annotations
 
@@ -9,18 +9,20 @@ from typing import Any
 from attrs import frozen
 
 _MESSAGE_CHARACTERS = 32768
-"""The limit in the usual schema of a condition. One character more fails the whole status."""
+"""The `maxLength` of a message in the schema of `metav1.Condition`. A longer message fails the whole status update."""
 
 
 @frozen
 class Condition:
-    """One entry of `status.conditions`.
+    """One entry of `status.conditions`, to be passed to `Context.patch_status` or `Context.patch_object`.
+
+    The write adds `observedGeneration` and `lastTransitionTime`. The time changes only when `status` changes.
 
     Attributes:
-        type: Such as `Ready`.
-        status: None is written as `Unknown`.
-        reason: One word in CamelCase, for programs.
-        message: A sentence, for people; cut at 32,768 characters.
+        type: The name of the condition, such as `Ready`. It replaces the stored condition of the same type.
+        status: True or False, or None for `Unknown`.
+        reason: The cause of the status as one word in CamelCase, for programs to read.
+        message: The cause as a sentence, for people to read. It is truncated to 32,768 characters.
     """
 
     type: str
@@ -32,20 +34,22 @@ class Condition:
 def merge_conditions(
     before: Sequence[Mapping[str, Any]], conditions: Sequence[Condition], generation: int
 ) -> list[dict[str, Any]]:
-    """The whole list: conditions that are there stay where they are, new ones follow."""
+    """Return the whole new list, like `meta.SetStatusCondition`. Existing types keep their position, and new ones follow."""
     merged = {str(one.get("type")): dict(one) for one in before}
     for condition in conditions:
         old = merged.get(condition.type, {})
         status = "Unknown" if condition.status is None else str(condition.status)
-        stays = old.get("status") == status and "lastTransitionTime" in old
+        if old.get("status") == status and "lastTransitionTime" in old:
+            transition_time = old["lastTransitionTime"]
+        else:
+            transition_time = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         merged[condition.type] = {
             "type": condition.type,
             "status": status,
             "reason": condition.reason,
             "message": (condition.message or "")[:_MESSAGE_CHARACTERS].encode(errors="replace").decode(),
-            "lastTransitionTime": old["lastTransitionTime"]
-            if stays
-            else datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
-            **({"observedGeneration": generation} if generation else {}),
+            "lastTransitionTime": transition_time,
         }
+        if generation:  # some kinds have no `metadata.generation`
+            merged[condition.type]["observedGeneration"] = generation
     return list(merged.values())

@@ -1,4 +1,4 @@
-"""Events about objects, as `kubectl describe` shows them."""
+"""Write the Kubernetes Events that `kubectl describe` shows, in the background and rate limited like client-go."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ from attrs import define
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
 from informer.controller.failures import is_namespace_terminating
-from informer.core.errors import ApiError
+from informer.core import fix_commands
+from informer.core.errors import ApiError, is_gone
 from informer.core.objects import KubeObject
 from informer.core.problems import excerpt
 from informer.core.quarantined import QuarantinedObject
@@ -29,21 +30,21 @@ _log = logging.getLogger("informer.events")
 
 EVENTS = Resource("", "v1", "events", kind="Event")
 UNREADABLE = "Unreadable"
-"""The reason of the Event about an object that is withheld."""
+"""The `reason` of the Event about a quarantined object."""
 BURST = 25
-"""So many Events about one object at once; then one every `REFILL_SECONDS`. client-go's figures."""
+"""The number of Events that one object can get at once. After that it gets one every `REFILL_SECONDS`, as in client-go."""
 REFILL_SECONDS = 300.0
-_MESSAGE = 1000  # characters; the API server refuses more than 1024 bytes
-_KNOWN = 4096  # objects and messages that are remembered
-_SPACING = 0.1  # seconds between two Events, so that a thousand bad objects do not load the server
-_LOG_EVERY = 600.0
-_LOOK_EVERY = 10.0
-_REPEAT_SECONDS = 1800.0  # the server forgets an Event an hour after its last update
+_MESSAGE = 1000  # the longest message in bytes; the API server rejects more than 1024
+_KNOWN = 4096  # how many objects, and how many distinct Events, are remembered
+_SPACING = 0.1  # seconds between two Events, so that a thousand invalid objects do not overload the server
+_LOG_EVERY = 600.0  # seconds between two warnings about Events that could not be written
+_LOOK_EVERY = 10.0  # seconds between two scans for quarantined objects
+_REPEAT_SECONDS = 1800.0  # the server deletes an Event an hour after its last update
 
 
 @define
 class _Series:
-    """One Event: an object, a reason and a message."""
+    """One Event object, with the number of its occurrences that were already written and that are still to be written."""
 
     resource: Resource
     event: dict[str, Any]
@@ -53,23 +54,23 @@ class _Series:
 
 @define
 class _Allowance:
-    """The number of Events that there may still be about one object."""
+    """A token bucket for one object: how many Events it had `left` at the time `at`."""
 
     left: float
     at: float
 
 
 class EventRecorder:
-    """Writes Events in the background. One that repeats is counted up, and a failure to write one disturbs nothing else.
+    """Writes Events in the background. A repeated Event increments its `count`, and a failure affects no reconcile.
 
-    It needs the verbs `create` and `patch` for `events` in the namespaces of the objects, and in `default` for
-    cluster-scoped ones. Without them it logs so and drops what it was given.
+    It needs the RBAC verbs `create` and `patch` on `events` in the namespaces of the objects, and in `default` for
+    cluster-scoped objects. Without those permissions it logs a warning and drops the Events.
 
     Args:
-        api: The client.
-        component: Who reports; `kubectl describe` shows it as "From".
-        kind_of: Returns the kind of a resource, by which `kubectl describe` finds the Event.
-        now: The wall clock, as an aware datetime.
+        api: The Kubernetes client.
+        component: The name of the reporter, which `kubectl describe` shows as "From".
+        kind_of: Returns the kind of a resource. `kubectl describe` needs the kind to find the Event.
+        now: Returns the wall-clock time, with a time zone.
     """
 
     def __init__(
@@ -92,25 +93,26 @@ class EventRecorder:
     def record(
         self, resource: Resource, obj: KubeObject | QuarantinedObject, reason: str, message: str, *, warning: bool
     ) -> None:
-        """Report something about an object. It never waits and never raises.
+        """Queue an Event about an object. This never blocks and never raises.
 
         Args:
-            resource: What the object is.
-            obj: The object.
+            resource: The resource of the object.
+            obj: The object that the Event is about.
             reason: One word in CamelCase.
-            message: A sentence; a long one is cut.
-            warning: Of type Warning instead of Normal.
+            message: A sentence for people. A long message is truncated.
+            warning: Give the Event the type Warning instead of Normal.
         """
         if not self._is_allowed(obj.uid or obj.key):
             return
-        text = message.encode("utf-8", "replace")  # half a character must not fail the run
+        text = message.encode("utf-8", "replace")  # a lone surrogate must not fail the reconcile
         message = excerpt(text.decode(), _MESSAGE - 30) if len(text) > _MESSAGE else text.decode()
         parts = (str(resource), obj.key, obj.uid, self._component, reason, message)
         digest = hashlib.sha256("\0".join(parts).encode("utf-8", "replace")).hexdigest()[:16]
         series = self._series.get(digest)
         if series is None:
             slug = re.sub(r"[^a-z0-9-]+", "-", obj.name.lower()).strip("-")[:200].rstrip("-")
-            name = f"{slug or resource.plural}.{digest}"  # the same after a restart, which then counts the Event up
+            # The name is deterministic, so after a restart we increment the existing Event instead of adding another.
+            name = f"{slug or resource.plural}.{digest}"
             series = self._series[digest] = _Series(
                 resource, self._event(name, resource, obj, reason, message, warning=warning)
             )
@@ -118,12 +120,13 @@ class EventRecorder:
                 self._series.popitem(last=False)
         self._series.move_to_end(digest)
         if not series.unwritten:
-            if self._unwritten.full():  # more than can be written, or the server is away
+            if self._unwritten.full():  # Events arrive faster than we write them, or the server is down
                 return
             self._unwritten.put_nowait(series)
         series.unwritten += 1
 
     def _is_allowed(self, uid: str) -> bool:
+        """Take one token from an object's bucket. Return False if the bucket is empty."""
         now = asyncio.get_running_loop().time()
         allowance = self._allowances.get(uid) or _Allowance(BURST, now)
         allowance.left = min(BURST, allowance.left + (now - allowance.at) / REFILL_SECONDS)
@@ -138,51 +141,54 @@ class EventRecorder:
         return True
 
     async def run(self) -> None:
-        """Write until cancelled."""
+        """Write the queued Events until this task is cancelled."""
         while True:
             series = await self._unwritten.get()
             count, series.unwritten = series.unwritten, 0
             try:
                 await self._write(series, count)
-            except Exception as error:  # noqa: BLE001 - an Event must not stop the others
+            except Exception as error:  # noqa: BLE001 - one failed Event must not stop the others
                 self._log_failure(error)
             self._unwritten.task_done()
             await asyncio.sleep(_SPACING)
 
     async def flush(self, seconds: float) -> None:
-        """Return once everything is written, or after so many seconds."""
+        """Wait until all queued Events are written, but at most for `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._unwritten.join()
 
     async def _write(self, series: _Series, count: int) -> None:
+        """Create the Event object, or add `count` occurrences to the existing one."""
         event = series.event
         namespace, name = event["metadata"]["namespace"], event["metadata"]["name"]
         stamp = self._stamp()
         if not series.written:
             event["involvedObject"]["kind"] = await self._kind_of(series.resource)
             event |= {"count": count, "firstTimestamp": stamp, "lastTimestamp": stamp}
-            if await self._send("POST", EVENTS.path(namespace), event, unless=409) is not None:
+            if await self._send("POST", EVENTS.path(namespace), event, unless=_already_exists) is not None:
                 series.written = count
                 return
-            # Its count is in the answer to any PATCH, and so no role needs `get` for this rare case.
-            known = await self._send("PATCH", EVENTS.path(namespace, name), {"lastTimestamp": stamp}, unless=404)
+            # An earlier process created the Event. We learn its count from a PATCH, so that no Role needs `get`.
+            known = await self._send("PATCH", EVENTS.path(namespace, name), {"lastTimestamp": stamp}, unless=is_gone)
             series.written = known.get("count") or 1 if known is not None else 0
         patch = {"count": series.written + count, "lastTimestamp": stamp}
-        if await self._send("PATCH", EVENTS.path(namespace, name), patch, unless=404) is not None:
+        if await self._send("PATCH", EVENTS.path(namespace, name), patch, unless=is_gone) is not None:
             series.written += count
-        else:  # the server forgets Events after an hour
+        else:  # the Event has expired, which happens an hour after its last update
             event |= {"count": count, "firstTimestamp": stamp, "lastTimestamp": stamp}
-            await self._send("POST", EVENTS.path(namespace), event, unless=409)
+            await self._send("POST", EVENTS.path(namespace), event, unless=_already_exists)
             series.written = count
 
-    async def _send(self, method: str, path: str, body: dict[str, Any], *, unless: int) -> dict[str, Any] | None:
-        """The object that the server answers with; None for that one status."""
+    async def _send(
+        self, method: str, path: str, body: dict[str, Any], *, unless: Callable[[ApiError], bool]
+    ) -> dict[str, Any] | None:
+        """Send a request and return the object in the response, or None for the expected error that `unless` accepts."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:
             answer = await request(self._api, method, path, body=body, content_type=kind, timeout=timeouts.EVENT)
         except ApiError as error:
-            if error.status == unless:
+            if unless(error):
                 return None
             raise
         found: dict[str, Any] = msgspec.json.decode(answer)
@@ -227,8 +233,12 @@ class EventRecorder:
         }
 
 
+def _already_exists(error: ApiError) -> bool:
+    return error.status == 409
+
+
 async def report_unreadable(events: EventRecorder, quarantined: Callable[[], Iterable[QuarantinedObject]]) -> None:
-    """Keep an Event on each object that cannot be read, so that `kubectl describe` says what the log says."""
+    """Keep a Warning Event on each quarantined object, so that `kubectl describe` shows the same problem as the log."""
     reported: dict[tuple[Resource, str, str], tuple[str, float]] = {}
     clock = asyncio.get_running_loop().time
     while True:
@@ -245,7 +255,8 @@ async def report_unreadable(events: EventRecorder, quarantined: Callable[[], Ite
 
 
 def _unreadable(entry: QuarantinedObject) -> str:
+    """Return the message for a quarantined object. The advice is left out if it would be truncated."""
     text = f"cannot be read and is withheld: {entry.summary}"
-    commands = " ; ".join(entry.fix_commands())
-    whole = f"{text}. To fix it, run: {commands}" if commands else text
+    advice = fix_commands.advice(entry).sentence(" ; ")
+    whole = f"{text}. {advice}" if advice else text
     return whole if len(whole.encode()) <= _MESSAGE else text

@@ -1,40 +1,48 @@
-"""Reads `metadata.managedFields`, where the server notes which field manager has set which fields.
+"""Read `metadata.managedFields`, in which the API server records which field manager owns which fields.
 
-An entry's `fieldsV1` is a tree like the object's: `f:name` is a member of a map, `k:{"name":"web"}` the item of a list with these keys.
+The `fieldsV1` of an entry is a tree that mirrors the object. We call each key in that tree a *step*:
+
+- `f:name` is the field `name` of a map or struct.
+- `k:{"name":"web"}` is the list item that has these merge keys.
+- `v:"text"` is the item with this value in a list of type `set`.
+- `.` marks the parent itself as owned, in addition to its children.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
 from typing import Any, TypeAlias
 
 from informer.codec.raw_json import decode_json
-from informer.controller.writes.merge_patch import encode
 from informer.core.errors import ContentNotKeptError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 
 Path: TypeAlias = tuple[str | int, ...]
+"""The field names and list indexes that lead to a value in an object."""
 FieldPath: TypeAlias = tuple[str, ...]
-"""The steps of `fieldsV1` that lead to a field."""
+"""The steps that lead to a field in `fieldsV1`."""
 Entry: TypeAlias = dict[str, Any]
-Fingerprint: TypeAlias = tuple[int, ...]
+"""One item of `metadata.managedFields`."""
 
-_NAME_BYTES = 128
+_MAX_NAME_BYTES = 128
 
 
 def manager_name(*parts: str) -> str:
-    """Join the parts to the name of a field manager. One that the server would find too long ends in a hash."""
+    """Join parts into the name of a field manager. A name above the server's limit is truncated and ends in a hash."""
     name = "/".join(parts).encode()
-    if len(name) > _NAME_BYTES:
+    if len(name) > _MAX_NAME_BYTES:
         suffix = b"-" + hashlib.sha256(name).hexdigest()[:16].encode()
-        name = name[: _NAME_BYTES - len(suffix)] + suffix
+        name = name[: _MAX_NAME_BYTES - len(suffix)] + suffix
     return name.decode(errors="ignore")
 
 
 def is_partial(obj: KubeObject | QuarantinedObject) -> bool:
-    """True when what it lacks may exist: its informer has `metadata_only`, or it cannot be read and its content was not kept."""
+    """Return whether we have only an object's metadata, so that a missing field may still exist on the server.
+
+    That is the case if its informer has `metadata_only=True`, or if it is quarantined and its content was not kept.
+    """
     if isinstance(obj, KubeObject):
         return b"PartialObjectMetadata" in obj.raw and obj.get("kind") == "PartialObjectMetadata"
     try:
@@ -43,13 +51,16 @@ def is_partial(obj: KubeObject | QuarantinedObject) -> bool:
         return True
 
 
+# ---------------------------------------------------------------------- entries
+
+
 def entries(obj: KubeObject | Mapping[str, Any]) -> list[Entry]:
-    """Return all entries; none if the informer leaves them out."""
+    """Return the entries of `managedFields`. The list is also empty if the informer strips them."""
     return obj["metadata"].get("managedFields") or []
 
 
-def applied(obj: KubeObject | Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields that each manager has applied and still holds."""
+def applied_fields(obj: KubeObject | Mapping[str, Any]) -> dict[str, Any]:
+    """Return the `fieldsV1` that each field manager owns through a server-side apply to the main resource."""
     return {
         entry.get("manager", ""): entry.get("fieldsV1") or {}
         for entry in entries(obj)
@@ -58,22 +69,24 @@ def applied(obj: KubeObject | Mapping[str, Any]) -> dict[str, Any]:
 
 
 def fields_of(entry: Entry) -> set[FieldPath]:
-    """Return the fields of an entry."""
+    """Return the paths of all fields that an entry owns."""
     return set(_paths(entry.get("fieldsV1") or {}, ()))
 
 
-def _paths(fields: Mapping[str, Any], above: FieldPath) -> Iterator[FieldPath]:
-    for step, inner in fields.items():
-        if step == ".":  # the field itself, beside its children
-            yield above
+def _paths(fields: Mapping[str, Any], parent: FieldPath) -> Iterator[FieldPath]:
+    for step, children in fields.items():
+        if step == ".":
+            yield parent
+        elif children:
+            yield from _paths(children, (*parent, step))
         else:
-            yield from _paths(inner, (*above, step)) if inner else [(*above, step)]
+            yield (*parent, step)
 
 
 def with_fields(entry: Entry, paths: Collection[FieldPath]) -> Entry:
-    """Return an entry with these fields in the place of its own."""
+    """Return a copy of an entry that owns exactly these paths. This is the inverse of `fields_of`."""
     tree: dict[str, Any] = {}
-    for path in sorted(paths, key=len, reverse=True):
+    for path in sorted(paths, key=len, reverse=True):  # children first, so that we can tell which parents need a "."
         node = tree
         for step in path:
             node = node.setdefault(step, {})
@@ -82,136 +95,137 @@ def with_fields(entry: Entry, paths: Collection[FieldPath]) -> Entry:
     return entry | {"fieldsV1": tree}
 
 
-def has_field(value: Any, path: FieldPath) -> bool:
-    """True when an object has a value at a path."""
-    for step in path:
-        value = child(value, step)
-    return value is not None
-
-
 def owner_uids(obj: KubeObject, managers: Collection[str]) -> set[str]:
-    """Return the uids in the owner references that these managers hold."""
-    held = (entry.get("fieldsV1") or {} for entry in entries(obj) if entry.get("manager") in managers)
-    steps = (step for fields in held for step in fields.get("f:metadata", {}).get("f:ownerReferences", ()))
-    return {decode_json(step[2:].encode()).get("uid") for step in steps if step.startswith("k:")}
-
-
-def fingerprint(obj: KubeObject, manager: str) -> Fingerprint | None:
-    """Return hashes of the fields that a manager holds and of their values; None without `managedFields`.
-
-    The fields alone miss a new value that was applied under the same name, by the run for another object or by another shard.
-    """
-    tree = obj.to_dict()
-    if not entries(tree):
-        return None
-    fields = applied(tree).get(manager)
-    all_fields = [entry.get("fieldsV1") or {} for entry in entries(tree)]
-    values, maps = [], []
-    for path, value, is_filled in _leaves(fields, all_fields, tree, "") if fields else ():
-        is_map = value is None or isinstance(value, dict)
-        values.append((path, None if is_map else value))
-        # A map is held as a whole, like a selector, or was applied empty. Only members of another manager tell the two apart.
-        if is_map and not is_filled:
-            maps.append(hash(encode([path, value or None])))
-    return (hash(encode([fields, values])), *maps)
-
-
-def is_unchanged(obj: KubeObject, manager: str, since: Fingerprint | None) -> bool:
-    """True when a manager holds the same fields with the same values. Others may have filled a map that it applied empty."""
-    if since is None or (now := fingerprint(obj, manager)) is None:
-        return False
-    return set(now) <= set(since)  # the hash of a map drops out once another manager holds a member of it
-
-
-def _leaves(fields: Mapping[str, Any], all_fields: list[Any], value: Any, path: str) -> Iterator[tuple[str, Any, bool]]:
-    """Yield each field of a manager that has none below it: its path, its value, and whether another manager has one there.
-
-    `fields` is the manager's part of `fieldsV1` at this path, and `all_fields` has that part of every manager.
-    """
-    if not fields:
-        yield path, value, any(all_fields)
-        return
-    for step in [step for step, _ in _held_items(fields, value)] if isinstance(value, list) else sorted(fields):
-        below = [one[step] for one in all_fields if step in one]
-        yield from _leaves(fields[step], below, child(value, step), f"{path}/{step}")
-
-
-def holds_exactly(obj: KubeObject, manager: str, api_version: str, body: Mapping[str, Any]) -> bool:
-    """True when an object shows that an apply would change nothing, not even who holds a field. False in doubt.
-
-    That is so if the manager holds exactly the fields of the body, and they have its values, with its items in its order.
-    """
-    tree = obj.to_dict()
-    own: dict[str, Any] = {}
-    others = []
-    for entry in entries(tree):
-        if (entry.get("manager"), entry.get("operation")) != (manager, "Apply") or entry.get("subresource"):
-            others.append(entry.get("fieldsV1") or {})
-        elif entry.get("apiVersion") == api_version:
-            own = entry.get("fieldsV1") or {}
-        else:
-            return False
-    given = {name: value for name, value in body.items() if name not in {"apiVersion", "kind", "metadata"}}
-    if metadata := {name: value for name, value in body["metadata"].items() if name not in {"name", "namespace"}}:
-        given["metadata"] = metadata
-    return _holds(own, others, tree, given) if own else bool(others) and not given
-
-
-def _holds(fields: Mapping[str, Any], others: list[Any], stored: Any, given: Any) -> bool:
-    """Compare one place. `others` are the fields that other managers hold there."""
-    steps = fields.keys() - {"."}
-    if not steps:
-        # It is held as a whole, or was applied empty. In the second case, other managers may have filled it.
-        return encode(stored) == encode(given) and not any(theirs.keys() - {"."} for theirs in others)
-    if isinstance(stored, dict) and isinstance(given, dict) and steps == {f"f:{name}" for name in given}:
-        parts = [(f"f:{name}", stored.get(name), value) for name, value in given.items()]
-    elif isinstance(stored, list) and isinstance(given, list):
-        held = _held_items(fields, stored)
-        if not len(held) == len(given) == len(steps):
-            return False
-        parts = [(step, item, value) for (step, item), value in zip(held, given, strict=True)]
-    else:
-        return False
-    return all(
-        _holds(fields[step], [theirs[step] for theirs in others if step in theirs], part, value)
-        for step, part, value in parts
-    )
-
-
-def _held_items(fields: Mapping[str, Any], items: list[Any]) -> list[tuple[str, Any]]:
-    """Return the items of a list that a manager holds, in the list's order, each with its step."""
-    keys = {step: decode_json(step[2:].encode()) for step in fields if step.startswith(("k:", "v:"))}
-    return [(step, item) for item in items for step, key in keys.items() if _is_item(step, key, item)]
-
-
-def _is_item(step: str, key: Any, item: Any) -> bool:
-    if step.startswith("v:"):
-        return bool(item == key)
-    # A body may leave out a key that has a default, such as the protocol of a port.
-    return isinstance(item, dict) and all(item.get(name, value) == value for name, value in key.items())
-
-
-def child(value: Any, step: str) -> Any:
-    """Return the part of a value that one step of `fieldsV1` names; None if it has none."""
-    if step.startswith("f:") and isinstance(value, dict):
-        return value.get(step[2:])
-    if step.startswith(("k:", "v:")) and isinstance(value, list):
-        key = decode_json(step[2:].encode())
-        return next((item for item in value if _is_item(step, key, item)), None)
-    return None
+    """Return the uids in those owner references that the given field managers own."""
+    uids = set()
+    for entry in entries(obj):
+        if entry.get("manager") in managers:
+            steps = (entry.get("fieldsV1") or {}).get("f:metadata", {}).get("f:ownerReferences", ())
+            uids |= {_decode_step(step).get("uid") for step in steps if step.startswith("k:")}
+    return uids
 
 
 def managers_of(obj: KubeObject, path: Path) -> list[str]:
-    """Return the managers that hold a field or a part of it."""
+    """Return the sorted names of the field managers that own the field at a path, or any part of it."""
     tree = obj.to_dict()
-    return sorted({one.get("manager", "") for one in entries(obj) if _covers(one.get("fieldsV1") or {}, tree, path)})
+    lookup = StepLookup()
+    owning = (entry for entry in entries(tree) if _covers(entry.get("fieldsV1") or {}, tree, path, lookup))
+    return sorted({entry.get("manager", "") for entry in owning})
 
 
-def _covers(fields: Mapping[str, Any], value: Any, path: Path) -> bool:
+def _covers(fields: Mapping[str, Any], value: Any, path: Path, lookup: StepLookup) -> bool:
+    """Return whether a `fieldsV1` subtree owns the field at a path below `value`, a part of it, or an atomic parent."""
     if not path or not fields:
         return True
-    for step, inner in fields.items():
-        part = child(value, step)
-        if part is value[path[0]] if isinstance(path[0], int) else step == f"f:{path[0]}":
-            return _covers(inner, part, path[1:])
+    for step, children in fields.items():
+        child = lookup.child(value, step)
+        leads_there = child is value[path[0]] if isinstance(path[0], int) else step == f"f:{path[0]}"
+        if leads_there:
+            return _covers(children, child, path[1:], lookup)
     return False
+
+
+# ---------------------------------------------------------------------- from steps to values
+
+
+class StepLookup:
+    """Follows steps through JSON values. It indexes each list once, so that many lookups in a long list stay cheap."""
+
+    def __init__(self) -> None:
+        self._indexes: dict[int, ListIndex] = {}  # by id() of the list, which the index keeps alive
+
+    def child(self, value: Any, step: str) -> Any:
+        """Return the part of a value that one step selects, or None if there is no such part."""
+        if step.startswith("f:") and isinstance(value, dict):
+            return value.get(step[2:])
+        if not isinstance(value, list):
+            return None
+        if id(value) not in self._indexes:
+            self._indexes[id(value)] = ListIndex(value)
+        return self._indexes[id(value)].first(step)
+
+    def has_field(self, value: Any, path: FieldPath) -> bool:
+        """Return whether an object has a non-null value at a path."""
+        for step in path:
+            value = self.child(value, step)
+        return value is not None
+
+
+_Positions: TypeAlias = dict[Hashable, list[int]]
+
+
+class ListIndex:
+    """Finds the items of one list that `k:` and `v:` steps select, without scanning the list for each step."""
+
+    def __init__(self, items: list[Any]) -> None:
+        self._items = items
+        self._by_value: _Positions | None = None
+        # For each tuple of merge key names: the items grouped by which of those keys they have, then by their values.
+        self._by_keys: dict[tuple[str, ...], dict[tuple[str, ...], _Positions]] = {}
+        self._found: dict[str, list[int]] = {}
+
+    def first(self, step: str) -> Any:
+        """Return the first item that a step selects, or None."""
+        positions = self._positions(step)
+        return self._items[min(positions)] if positions else None
+
+    def items_in(self, steps: Iterable[str]) -> list[tuple[str, Any]]:
+        """Return each item that one of the steps selects, paired with that step, in the order of the list."""
+        found = [(position, step) for step in steps for position in self._positions(step)]
+        found.sort(key=lambda pair: pair[0])
+        return [(step, self._items[position]) for position, step in found]
+
+    def _positions(self, step: str) -> list[int]:
+        if step not in self._found:
+            if step.startswith("k:"):
+                self._found[step] = self._with_keys(_decode_step(step))
+            elif step.startswith("v:"):
+                self._found[step] = self._with_value(_decode_step(step))
+            else:
+                return []
+        return self._found[step]
+
+    def _with_value(self, value: Any) -> list[int]:
+        if self._by_value is None:
+            self._by_value = {}
+            for position, item in enumerate(self._items):
+                self._by_value.setdefault(_hashable(item), []).append(position)
+        return self._by_value.get(_hashable(value), [])
+
+    def _with_keys(self, keys: Mapping[str, Any]) -> list[int]:
+        """Return the positions of the items that match on every merge key that they have.
+
+        An item may lack a merge key, because a body can omit a key that has a default, such as the protocol of a port.
+        """
+        names = tuple(keys)
+        if names not in self._by_keys:
+            self._by_keys[names] = self._group_by(names)
+        return [
+            position
+            for present, positions in self._by_keys[names].items()
+            for position in positions.get(tuple(_hashable(keys[name]) for name in present), ())
+        ]
+
+    def _group_by(self, names: tuple[str, ...]) -> dict[tuple[str, ...], _Positions]:
+        groups: dict[tuple[str, ...], _Positions] = {}
+        for position, item in enumerate(self._items):
+            if isinstance(item, dict):
+                present = tuple(name for name in names if name in item)
+                values = tuple(_hashable(item[name]) for name in present)
+                groups.setdefault(present, {}).setdefault(values, []).append(position)
+        return groups
+
+
+def _decode_step(step: str) -> Any:
+    """Return the JSON value that follows `k:` or `v:`."""
+    return decode_json(step[2:].encode())
+
+
+def _hashable(value: Any) -> Hashable:
+    """Return a hashable stand-in for a JSON value. Two stand-ins are equal exactly if the values are equal."""
+    if isinstance(value, dict):
+        return frozenset((name, _hashable(child)) for name, child in value.items())
+    if isinstance(value, list):
+        return tuple(map(_hashable, value))
+    scalar: Hashable = value
+    return scalar

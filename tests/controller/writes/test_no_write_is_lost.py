@@ -11,7 +11,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerFactory, InformerOptions, KubeObject, Resource, checks
-from informer.controller.writes import managed_fields
+from informer.controller.writes.noop import server_side_apply
 from informer.testing import FakeApiServer, faults, match
 from tests.controller.operating import (
     CONFIG_MAPS,
@@ -256,6 +256,6 @@ def test_a_map_that_was_applied_empty(theirs, same):
         return KubeObject.parse(json.dumps(policy).encode())
 
     for stored in ({}, {"default": 1, "matchLabels": {}}):
-        before = managed_fields.fingerprint(policy_with(stored, {}), "ours")
+        before = server_side_apply.fingerprint(policy_with(stored, {}), "ours")
         after = policy_with(stored | {"matchLabels": {"a": "b"}}, theirs)
-        assert managed_fields.is_unchanged(after, "ours", before) is same
+        assert server_side_apply.is_unchanged(after, "ours", before) is same

@@ -1,0 +1,108 @@
+"""The entry point of stage 1: encode the body of an apply, a create or a patch.
+
+1. `json_values.JsonEncoder` makes a deep copy that has only JSON types. The copy protects the write from later changes
+   to the original, and protects a shared template from our changes.
+2. If the body contains model instances, `instances.InstanceWriter` compares them with the stored object, so that the
+   write changes only what the caller has changed.
+3. `_fix_micro_times` adjusts the few timestamps for which the server accepts only one format.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from informer.controller.writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
+from informer.controller.writes.encode.json_values import Body
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+from informer.core.versions import is_older
+from informer.models import write_back
+
+# For each resource, the fields of type MicroTime. The server rejects them unless they have six fractional digits.
+_MICRO_TIMES: Mapping[tuple[str, str], Sequence[tuple[str, ...]]] = {
+    ("coordination.k8s.io", "leases"): [("spec", "acquireTime"), ("spec", "renewTime")],
+    ("coordination.k8s.io", "leasecandidates"): [("spec", "pingTime"), ("spec", "renewTime")],
+    ("events.k8s.io", "events"): [("eventTime",), ("series", "lastObservedTime")],
+    ("", "events"): [("eventTime",), ("series", "lastObservedTime")],
+}
+
+
+def encode_object(reconcile: ReconcileWriter, resource: Resource, body: Body) -> dict[str, Any]:
+    """Encode a body that describes a whole object and names that object itself, as for an apply or a create.
+
+    Raises:
+        TypeError: A value has no JSON form. The message names its field.
+        ValueError: The body contains itself.
+    """
+    encoded = _encode(reconcile, resource, body, partial(_stored_by_name, reconcile, resource), whole_object=True)
+    metadata = encoded.get("metadata")
+    if isinstance(metadata, dict):
+        metadata.pop("managedFields", None)  # the server rejects an apply that has them
+    return encoded
+
+
+def encode_patch(reconcile: ReconcileWriter, resource: Resource, key: str, patch: Body) -> dict[str, Any]:
+    """Encode a merge patch for the object with this key. It raises the same errors as `encode_object`."""
+    return _encode(reconcile, resource, patch, lambda _metadata: _stored(reconcile, resource, key), whole_object=False)
+
+
+def locate(reconcile: ReconcileWriter, resource: Resource, metadata: dict[str, Any]) -> str:
+    """Return the key of the object that some encoded metadata names, and fill in the default namespace."""
+    key = reconcile.key_of(resource, metadata["name"], metadata.get("namespace") or "")
+    if resource.namespaced:
+        metadata["namespace"] = key.rpartition("/")[0]
+    return key
+
+
+def _encode(
+    reconcile: ReconcileWriter,
+    resource: Resource,
+    body: Body,
+    find_stored: Callable[[Mapping[str, Any]], StoredObject],
+    *,
+    whole_object: bool,
+) -> dict[str, Any]:
+    instances = InstanceWriter(reconcile.writer, _reconciled_model(reconcile), resource, whole_object, find_stored)
+    encoded = instances.encode(body)
+    _fix_micro_times(resource, encoded)
+    return encoded
+
+
+def _reconciled_model(reconcile: ReconcileWriter) -> ReconciledModel | None:
+    reconciled = reconcile.reconciled
+    if reconciled is None:
+        return None
+    seen = reconcile.observed.last_seen(reconciled.resource, reconcile.key)
+    valid = seen if isinstance(seen, KubeObject) else None
+    return ReconciledModel(reconciled.resource, valid, reconciled.reader, reconcile.instance)
+
+
+def _stored_by_name(reconcile: ReconcileWriter, resource: Resource, metadata: Mapping[str, Any]) -> StoredObject:
+    if not metadata.get("name"):
+        return StoredObject(None)
+    return _stored(reconcile, resource, reconcile.key_of(resource, metadata["name"], metadata.get("namespace") or ""))
+
+
+def _stored(reconcile: ReconcileWriter, resource: Resource, key: str) -> StoredObject:
+    """Return the state that the caller's instances were most likely read from."""
+    observed = reconcile.observed
+    if reconcile.is_reconciled(resource, key):
+        # Not a newer state from the cache: another writer's changes would look like changes that the caller reverts.
+        found = observed.last_seen(resource, key)
+    else:
+        found = observed.newest(resource, key) or reconcile.writer.cached(resource, key)
+    if not isinstance(found, KubeObject):
+        return StoredObject(None)
+    if is_older(found.resource_version, reconcile.written_version(resource, key)):
+        return StoredObject(found, is_current=False)
+    return StoredObject(found, is_current=observed.current(resource, key) is not None)
+
+
+def _fix_micro_times(resource: Resource, body: dict[str, Any]) -> None:
+    for *parents, name in _MICRO_TIMES.get((resource.group, resource.plural), ()):
+        parent = body.get(parents[0]) if parents else body
+        if isinstance(parent, dict) and name in parent:
+            parent[name] = write_back.micro_time(parent[name])

@@ -1,0 +1,263 @@
+"""Encode a body that may contain model instances, so that the write changes only what the caller has changed.
+
+A class says less than the stored object: it lacks some fields, adds defaults, and may spell keys differently. The
+comparison itself is done by `models.write_back`. This module gives it three values, and guesses keys for new fields:
+
+- `written` is the caller's body, as `JsonEncoder` encodes it.
+- `stored` is the object on the server, as far as we know it.
+- `read` is `stored` after a round trip through the model. Where `written` equals `read`, the caller changed nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import cached_property, lru_cache
+from typing import Any, NamedTuple
+
+from attrs import define
+
+from informer.controller.writes.encode.json_values import Body, JsonEncoder
+from informer.controller.writes.managed_fields import is_partial
+from informer.controller.writes.send.writer import Writer
+from informer.core.objects import KubeObject
+from informer.core.problems import Path, path_text
+from informer.core.resource import Resource, built_in_kind
+from informer.models import write_back
+from informer.models.encoded import EncodedInstance
+from informer.models.reader import Reader, UnfitError
+from informer.models.write_back import WriteBack, WriteMode
+
+_log = logging.getLogger("informer.models")
+
+_SET_BY_SERVER = ("uid", "resourceVersion", "creationTimestamp", "generation")
+
+
+class ReconciledModel(NamedTuple):
+    """The object being reconciled, and the model through which the reconcile function sees it.
+
+    Attributes:
+        resource: The resource of the object.
+        object: The object as this reconcile last saw it, or None if it is quarantined.
+        reader: The reader of the controller's model, or None if the controller has no model.
+        instance: The model instance that was passed to the reconcile function.
+    """
+
+    resource: Resource
+    object: KubeObject | None
+    reader: Reader[Any] | None
+    instance: Any
+
+
+class StoredObject(NamedTuple):
+    """What we know about the object that is being written.
+
+    Attributes:
+        object: Its state, or None if it is unknown.
+        is_current: The state includes every write of this process, so a patch may omit fields that equal it.
+    """
+
+    object: KubeObject | None
+    is_current: bool = False
+
+
+@define(eq=False, slots=False)
+class InstanceWriter:
+    """Encodes the body of one write.
+
+    Attributes:
+        writer: Supplies the client and the informers' models, and logs warnings.
+        reconciled: The object being reconciled. None for a singleton.
+        resource: The resource that is written.
+        whole_object: The body is for an apply or a create, and not for a merge patch.
+        find_stored: Returns the object that is written, given the encoded `metadata` of the body.
+    """
+
+    writer: Writer
+    reconciled: ReconciledModel | None
+    resource: Resource
+    whole_object: bool
+    find_stored: Callable[[Mapping[str, Any]], StoredObject]
+
+    def encode(self, body: Body) -> dict[str, Any]:
+        """Return a deep copy of the body that has only JSON types.
+
+        Raises:
+            TypeError: A value has no JSON form. The message names its field.
+            ValueError: The body contains itself.
+        """
+        encoder = self._encoder(self._warn)
+        try:
+            written = encoder.encode(body)
+            return self._write_back(written, encoder.classes) if encoder.classes else dict(written)
+        except RecursionError:
+            raise ValueError("what is written contains itself, or is nested too deeply") from None
+
+    def _encoder(self, warn: Callable[[Path, str], None], *, strict: bool = True) -> JsonEncoder:
+        controller_has_model = bool(self.reconciled and self.reconciled.reader)
+        return JsonEncoder(self.writer.api, self.whole_object, self._is_in_model, controller_has_model, warn, strict)
+
+    @cached_property
+    def _readers(self) -> list[Reader[Any]]:
+        """The readers of all models in this `Manager`, beginning with the controller's own."""
+        readers = [self.reconciled.reader] if self.reconciled else []
+        readers += [informer.reader for informer in self.writer.informers()]
+        return [reader for reader in dict.fromkeys(readers) if reader is not None]
+
+    def _is_in_model(self, cls: type) -> bool:
+        return any(reader.has(cls) for reader in self._readers)
+
+    # ------------------------------------------------------------------ comparing with the stored object
+
+    def _write_back(self, written: dict[str, Any], classes: set[type]) -> dict[str, Any]:
+        metadata = _metadata(written)
+        obj, is_current = self.find_stored(metadata)
+        stored: Any = write_back.UNKNOWN
+        read = None
+        if obj is not None:
+            stored = obj.to_dict()
+            if is_partial(obj):
+                stored = dict.fromkeys(written, write_back.UNKNOWN) | stored
+            if self._may_be_edited_copy(obj, metadata):
+                read = self._round_trip(self.resource, obj, classes)
+
+        if self.whole_object:
+            mode = WriteMode.APPLY
+        elif is_current:
+            mode = WriteMode.CHANGES
+        else:
+            mode = WriteMode.MERGE
+        was_read = read is not None and self._metadata_was_read(written, read)
+        body = WriteBack(was_read, self._guess_key, self._warn_of_lost_fields).body(written, read, stored, mode)
+        self._complete_owner_references(body, obj)
+        return body
+
+    def _may_be_edited_copy(self, obj: KubeObject, metadata: Mapping[str, Any]) -> bool:
+        """Return False for the apply of a child that the caller builds from scratch, which must be sent as it is."""
+        if not self.whole_object or obj.uid == metadata.get("uid"):
+            return True
+        return self._reconciled_object is not None and obj.uid == self._reconciled_object.uid
+
+    @property
+    def _reconciled_object(self) -> KubeObject | None:
+        return self.reconciled.object if self.reconciled else None
+
+    def _round_trip(self, resource: Resource, obj: KubeObject, classes: set[type]) -> Any:
+        """Read an object with a model that contains one of these classes, and encode it again. None if no model can."""
+        for reader in self._readers:
+            if reader.resource == resource and any(map(reader.has, classes)):
+                with suppress(UnfitError):
+                    return self._encoder(lambda *_: None, strict=False).encode(reader.read(obj))
+        return None
+
+    def _metadata_was_read(self, written: dict[str, Any], read: dict[str, Any]) -> bool:
+        """Return whether the body's metadata was read from the object, as opposed to newly constructed.
+
+        In metadata that was read, an empty list of finalizers means that the caller has removed them. In new metadata,
+        it is only the default value.
+        """
+        given_instance = self.reconciled.instance if self.reconciled else None
+        metadata = _metadata(written)
+        read_metadata = _metadata(read)
+        has_same_uid = bool(metadata.get("uid")) and metadata.get("uid") == read_metadata.get("uid")
+
+        if not (isinstance(metadata, EncodedInstance) and isinstance(read_metadata, EncodedInstance)):
+            is_given_instance = isinstance(written, EncodedInstance) and written.instance is given_instance
+            return is_given_instance or has_same_uid
+        if metadata.instance is getattr(given_instance, "metadata", None):
+            return metadata.get("name") == read_metadata.get("name")
+        # Otherwise it counts as a copy only if it has the model's class and every field that the server sets.
+        if not has_same_uid or type(metadata.instance) is not type(read_metadata.instance):
+            return False
+        return all(metadata.get(key) for key in _SET_BY_SERVER if read_metadata.get(key))
+
+    def _complete_owner_references(self, body: dict[str, Any], obj: KubeObject | None) -> None:
+        """Fill in `apiVersion` and other fields that our `OwnerReference` class lacks, from the stored references."""
+        for reference in _references(body):
+            if "apiVersion" in reference:
+                continue
+            sources = (source for source in (obj, self._reconciled_object) if source is not None)
+            known = (one for source in sources for one in _references(source))
+            original = next((one for one in known if one.get("uid") == reference.get("uid")), {})
+            reference.update(original | reference)
+
+    # ------------------------------------------------------------------ keys that the class does not name
+
+    def _guess_key(self, encoded: EncodedInstance, key: str, path: Path) -> str:
+        """Choose the JSON key for an attribute that the stored object lacks. `key` is the attribute's name in camelCase.
+
+        The real key may be spelled differently, such as `podIP` for `pod_ip`. We use the spelling of the reconciled
+        object, or the spelling of other objects if it can be trusted. Otherwise we keep `key` and log the doubt.
+        """
+        cls = type(encoded.instance)
+        name = encoded.guessed[key]
+        attribute = f"{cls.__name__}.{name}"
+        spellings_by_reader = {reader: reader.spellings(cls, name) for reader in self._readers}
+        spellings = {one for found in spellings_by_reader.values() for one in found}
+        if spellings <= {key}:
+            if not spellings and "_" in name.strip("_"):  # a single word has only one plausible spelling
+                _log_guess(attribute, key)
+            return key
+
+        if (cls, key) in self._reconciled_spellings:
+            return self._reconciled_spellings[cls, key]
+        sources = [reader.resource for reader, found in spellings_by_reader.items() if found]
+        if len(spellings) == 1 and all(map(self._has_trusted_spelling, sources)):
+            return spellings.pop()
+        if key not in spellings:
+            other = min(spellings)
+            mistake = f"a guess at the key of {attribute}, and other objects have {other!r}"
+            self._warn((*path, key), f"{mistake}. To fix it, name the key: metadata={{'json': {other!r}}}")
+        return key
+
+    def _has_trusted_spelling(self, source: Resource) -> bool:
+        """Return whether the spelling in objects of a resource may decide the key in the object that we write."""
+        if built_in_kind(source) not in {"", "ConfigMap", "Secret"}:
+            return True  # the server enforces the spelling of this built-in kind
+        # A typo in one user's object must not spread to other objects of the written or the reconciled resource. If the
+        # source is a third resource, the instance was copied from there and keeps its spelling.
+        return source not in (self.resource, self.reconciled.resource if self.reconciled else None)
+
+    @cached_property
+    def _reconciled_spellings(self) -> Mapping[tuple[type, str], str]:
+        """How the reconciled object spells each guessed key, by class and camelCase key."""
+        found: dict[tuple[type, str], str] = {}
+        if self.reconciled is None or self.reconciled.object is None:
+            return found
+        obj = self.reconciled.object
+        for reader in self._readers:
+            if reader.resource == self.reconciled.resource:
+                found |= write_back.spellings(self._round_trip(reader.resource, obj, {reader.model}), obj.to_dict())
+        return found
+
+    # ------------------------------------------------------------------ warnings
+
+    def _warn(self, path: Path, mistake: str) -> None:
+        same_as = (self.resource, path[:2], mistake)  # a deeper path may contain the names of objects
+        self.writer.warn_once(f"in a write to {self.resource}, {path_text(path)} is {mistake}", same_as)
+
+    def _warn_of_lost_fields(self, path: Path, fields: str) -> None:
+        self.writer.warn_once(
+            f"in a write to {self.resource}, {path_text(path)} replaces an item that has {fields}, which its class"
+            " does not declare. To keep that, declare it",
+            (self.resource, path[:2], "lost"),
+        )
+
+
+@lru_cache(1024)  # so that each guess is logged once
+def _log_guess(attribute: str, key: str) -> None:
+    _log.info(
+        "%s is written as %r, which is a guess: no object has had it. For another key, name it: metadata={'json': …}",
+        *(attribute, key),
+    )
+
+
+def _metadata(obj: Mapping[str, Any] | KubeObject) -> dict[str, Any]:
+    found = obj.get("metadata")
+    return found if isinstance(found, dict) else {}
+
+
+def _references(obj: Mapping[str, Any] | KubeObject) -> list[dict[str, Any]]:
+    found = _metadata(obj).get("ownerReferences")
+    return [one for one in found if isinstance(one, dict)] if isinstance(found, list) else []

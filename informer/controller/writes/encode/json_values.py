@@ -1,0 +1,301 @@
+"""Convert the Python values in a body to JSON values, and warn about values that Go programs cannot read."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import json
+import math
+from collections import deque
+from collections.abc import Callable, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from datetime import date, datetime, timedelta
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from pathlib import PurePath
+from typing import Any, ClassVar, Protocol, TypeAlias
+
+import attrs
+import msgspec
+
+from informer.checks.formats import duration_problem
+from informer.core.problems import Path, path_text
+from informer.models import pydantic_json
+from informer.models.classes import camel, empty_defaults, is_generated
+from informer.models.duration import Duration
+from informer.models.encoded import EncodedInstance
+from informer.models.leaves import is_leaf
+from informer.models.metadata import Metadata
+from informer.models.pydantic_json import UnreadableByGo
+from informer.models.pydantic_models import is_handled_by_pydantic
+
+
+class _ClientObject(Protocol):
+    def to_dict(self) -> Any: ...
+
+
+class _Dataclass(Protocol):
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class _PydanticModel(Protocol):
+    def model_dump(self) -> Any: ...
+
+
+Body: TypeAlias = Mapping[str, Any] | _ClientObject | attrs.AttrsInstance | _Dataclass | msgspec.Struct | _PydanticModel
+
+_TIMEDELTA = "a timedelta, whose JSON form (PT600S) Go cannot read. To fix it, write informer.Duration.of(…)"
+_NO_ZONE = "a datetime without a time zone, which Go cannot read. To fix it, add one: datetime.now(UTC)"
+_NOT_FINITE = "NaN or infinite, which JSON does not have. To fix it, leave it out or write a string"
+
+
+@attrs.define
+class JsonEncoder:
+    """Makes a deep copy of a value that has only JSON types. Each class instance becomes an `EncodedInstance` dict.
+
+    Attributes:
+        api: The Kubernetes client, whose serializer is the last resort for values of unknown types.
+        whole_object: The body is for an apply or a create, and not for a merge patch. None then omits an attribute
+            instead of removing the field, UTC is written as `Z`, and a timedelta or NaN causes a warning instead of an
+            error. Objects in clusters were written by these rules, so changing them would cause rollouts.
+        is_in_model: Returns whether a class is part of some informer's model.
+        controller_has_model: Classes outside any model are then encoded like model classes, with camelCase keys.
+            Otherwise their keys are the attribute names.
+        warn: Called with the path and a description of each value that is sent although it is probably a mistake.
+        strict: Raise TypeError for a value without a JSON form. Otherwise it becomes null, which is good enough for an
+            instance that is only compared.
+        classes: The classes of all instances that were encoded so far.
+    """
+
+    api: Any
+    whole_object: bool
+    is_in_model: Callable[[type], bool]
+    controller_has_model: bool
+    warn: Callable[[Path, str], None]
+    strict: bool = True
+    classes: set[type] = attrs.Factory(set)
+
+    def encode(self, value: Any, path: Path = ()) -> Any:
+        """Return the JSON copy of the value at a path of the body.
+
+        Raises:
+            TypeError: A value has no JSON form. The message names its field.
+        """
+        # Most of a body is ASCII strings in plain dicts, so these two cases come before the slower `match`.
+        if type(value) is str and value.isascii():
+            return value
+        if type(value) is dict:
+            return self._mapping(value, path)
+        match value:
+            case None | bool():
+                return value
+            case enum.Enum():
+                return self.encode(value.value, path)
+            case str():
+                # A lone surrogate, as in an undecodable file name, is not valid UTF-8.
+                return str.encode(value, errors="replace").decode()
+            case int():
+                return int(value)
+            case float():
+                return float(value) if math.isfinite(value) else self._warn_or_reject(None, path, _NOT_FINITE)
+            case EncodedInstance():
+                self.classes.add(type(value.instance))
+                value.update({key: self.encode(field, (*path, key)) for key, field in value.items()})
+                return value
+            case UnreadableByGo():
+                self.warn(path, _TIMEDELTA if isinstance(value.value, timedelta) else _NO_ZONE)
+                return value.text
+            case Mapping():
+                return self._mapping(value, path)
+            case list() | tuple() | deque():
+                return [self.encode(item, (*path, index)) for index, item in enumerate(value)]
+            case AbstractSet():
+                return self._set(value, path)
+            case Duration() if problem := duration_problem(str(value)):
+                return self._reject(path, problem)
+            case _ if is_leaf(value):
+                return str(value)
+            case timedelta():
+                return self._warn_or_reject(_as_iso_8601(value).text, path, _TIMEDELTA)
+            case datetime():
+                return self._datetime(value, path)
+            case date():
+                return value.isoformat()
+            case PurePath() | IPv4Address() | IPv6Address() | IPv4Network() | IPv6Network():
+                return str(value)
+            case _:
+                return self.encode(self._unwrap(value, path), path)
+
+    def _mapping(self, value: Mapping[Any, Any], path: Path) -> dict[str, Any]:
+        encoded = {}
+        for key, item in value.items():
+            name = self._key(key, path)
+            encoded[name] = self.encode(item, (*path, name))
+        return encoded
+
+    def _key(self, key: object, path: Path) -> str:
+        encoded = self.encode(key, path)
+        if isinstance(encoded, str):
+            return encoded
+        if isinstance(encoded, list | dict):
+            raise _type_error(path, f"a map with a {type(key).__name__} for a key; JSON has only strings there")
+        return json.dumps(encoded)
+
+    def _set(self, value: AbstractSet[Any], path: Path) -> Any:
+        """Return a sorted list. The order of a set differs between processes, so each restart would rewrite the field."""
+        with suppress(TypeError):
+            return self.encode(sorted(value), path)
+        return sorted(self.encode([*value], path), key=json.dumps)  # enums and instances cannot be compared
+
+    def _datetime(self, value: datetime, path: Path) -> str:
+        if value.utcoffset() is None:
+            self.warn(path, _NO_ZONE)
+        return value.isoformat().replace("+00:00", "Z") if self.whole_object else value.isoformat()
+
+    # ------------------------------------------------------------------ instances
+
+    def _unwrap(self, value: Any, path: Path) -> Any:
+        """Convert an instance to its fields, or another unknown value to a simpler one. The caller encodes the result."""
+        cls = type(value)
+        if is_generated(cls):
+            return _client_object(value)
+        if is_handled_by_pydantic(cls) and (self.is_in_model(cls) or not hasattr(cls, "to_dict")):
+            return pydantic_json.dump(value, exclude_none=self.whole_object, is_read=self.is_in_model(cls))
+        if attrs.has(cls) or dataclasses.is_dataclass(cls):
+            return self._with_model_keys(value) if self._uses_model_rules(cls) else self._with_own_names(value, path)
+        if isinstance(value, msgspec.Raw):
+            return msgspec.json.decode(value)
+        if isinstance(value, msgspec.Struct):
+            return self._struct(value, path)
+        with suppress(TypeError):
+            return msgspec.to_builtins(value)
+        with suppress(AttributeError, TypeError):
+            simpler = self.api.sanitize_for_serialization(value)
+            if simpler is not value:
+                return simpler
+        return self._reject(path, f"a {cls.__name__}, which has no JSON form")
+
+    def _uses_model_rules(self, cls: type) -> bool:
+        return self.controller_has_model or self.is_in_model(cls)
+
+    def _struct(self, value: msgspec.Struct, path: Path) -> Any:
+        """Let msgspec choose the keys of a Struct, but keep its original values, which we encode by our own rules."""
+        cls = type(value)
+        values = msgspec.structs.astuple(value)
+        by_msgspec = msgspec.to_builtins(value, enc_hook=lambda _: None)
+        if isinstance(by_msgspec, list | tuple):  # array_like=True
+            tag = [] if cls.__struct_config__.tag is None else [by_msgspec[0]]
+            return [*tag, *values][: len(by_msgspec)]
+
+        encoded = EncodedInstance(value, by_msgspec)
+        encoded.left_out = {*cls.__struct_encode_fields__} - by_msgspec.keys()
+        empty = empty_defaults(value)
+        for name, key, field in zip(cls.__struct_fields__, cls.__struct_encode_fields__, values, strict=True):
+            if key in encoded:
+                encoded[key] = _convert_timedeltas(field, _as_iso_8601) if self.is_in_model(cls) else field
+                if name in empty:
+                    encoded.empty_defaults.add(key)
+        if isinstance(value, Metadata):
+            # In the object's own metadata, an empty list may mean that the caller has removed the last item.
+            kept_when_empty = {"finalizers", "ownerReferences"} if path == ("metadata",) else set()
+            for key in encoded.empty_defaults - kept_when_empty:
+                del encoded[key]
+        return self._without_nulls(encoded) if self._uses_model_rules(cls) else encoded
+
+    def _with_model_keys(self, value: Any) -> EncodedInstance:
+        """Encode an attrs class or a dataclass under the keys from which a model would read it."""
+        encoded = EncodedInstance(value)
+        empty = empty_defaults(value)
+        for attribute in _attributes(value):
+            explicit_key = attribute.metadata.get("json")
+            field = getattr(value, attribute.name, None)
+            is_internal = attribute.name.startswith("_") and not attribute.init and not explicit_key
+            if is_internal or field is msgspec.UNSET:
+                continue
+            key = explicit_key or camel(attribute.name)
+            encoded[key] = _convert_timedeltas(field, Duration.of)
+            if attribute.name in empty:
+                encoded.empty_defaults.add(key)
+            if not explicit_key:
+                encoded.guessed[key] = attribute.name
+        return self._without_nulls(encoded)
+
+    def _with_own_names(self, value: Any, path: Path) -> EncodedInstance:
+        """Encode an attrs class or a dataclass under its attribute names, and warn about names in snake_case."""
+        cls = type(value)
+        explicit_keys = {attribute.name: attribute.metadata.get("json") for attribute in _attributes(value)}
+        names = [*explicit_keys]
+        if attrs.has(cls):
+            # Like msgspec, include undeclared instance attributes and leave out private ones.
+            candidates = {**explicit_keys, **getattr(value, "__dict__", {})}
+            names = [name for name in candidates if explicit_keys.get(name) or not name.startswith("_")]
+
+        encoded = EncodedInstance(value)
+        empty = empty_defaults(value)
+        for name in names:
+            field = getattr(value, name, msgspec.UNSET)
+            if field is msgspec.UNSET:
+                continue
+            key = explicit_keys.get(name) or name
+            encoded[key] = field
+            if name in empty:
+                encoded.empty_defaults.add(key)
+            if not explicit_keys.get(name) and camel(name) != name:
+                fix = f"give {cls.__name__}.{name} its key: metadata={{'json': {camel(name)!r}}}"
+                self.warn((*path, name), f"written under the name of its attribute. To fix it, {fix}")
+        return encoded
+
+    def _without_nulls(self, encoded: EncodedInstance) -> EncodedInstance:
+        """Omit None from a whole object. An apply removes a field by omitting it, and the server may reject a null."""
+        if self.whole_object:
+            for key in [key for key, field in encoded.items() if field is None]:
+                del encoded[key]
+        return encoded
+
+    # ------------------------------------------------------------------ values without a good JSON form
+
+    def _warn_or_reject(self, fallback: object, path: Path, mistake: str) -> object:
+        """Reject a value in a patch. In a whole object, warn and send the fallback, as earlier releases did."""
+        if not self.whole_object:
+            return self._reject(path, mistake)
+        self.warn(path, mistake)
+        return fallback
+
+    def _reject(self, path: Path, mistake: str) -> Any:
+        if self.strict:
+            raise _type_error(path, mistake)
+
+
+def _client_object(value: Any) -> EncodedInstance:
+    """Encode an instance of a generated client class, such as `V1Pod`. Those use None for a field that is not set."""
+    cls = type(value)
+    declared = {cls.attribute_map[name]: getattr(value, name) for name in cls.openapi_types}
+    encoded = EncodedInstance(value, {key: field for key, field in declared.items() if field is not None})
+    encoded.left_out = declared.keys() - encoded.keys()
+    return encoded
+
+
+def _attributes(value: Any) -> Any:
+    return attrs.fields(type(value)) if attrs.has(type(value)) else dataclasses.fields(value)
+
+
+def _as_iso_8601(value: timedelta) -> UnreadableByGo:
+    return UnreadableByGo(value, msgspec.to_builtins(timedelta(value.days, value.seconds, value.microseconds)))
+
+
+def _convert_timedeltas(value: Any, convert: Callable[[timedelta], object]) -> Any:
+    """Return an attribute's value with each plain timedelta converted to the format that its class can read back."""
+    match value:
+        case timedelta() if not isinstance(value, Duration):
+            return convert(value)
+        case Mapping():
+            return {key: _convert_timedeltas(item, convert) for key, item in value.items() if item is not msgspec.UNSET}
+        case AbstractSet():
+            return {_convert_timedeltas(item, convert) for item in value}
+        case list() | tuple():
+            return tuple(_convert_timedeltas(item, convert) for item in value)
+    return value
+
+
+def _type_error(path: Path, mistake: str) -> TypeError:
+    return TypeError(f"{path_text(path) or 'what is written'} is {mistake}")

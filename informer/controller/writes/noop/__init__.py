@@ -1,0 +1,3 @@
+"""Stage 2 of a write: skip the request if it would change nothing."""
+
+from __future__ import annotations

@@ -1,0 +1,31 @@
+"""Predict the effect of a JSON merge patch (RFC 7386) on a stored value."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from informer.controller.writes.encode.canonical import canonical_json
+
+
+def is_noop(stored: Any, patch: Any) -> bool:
+    """Return whether a merge patch would leave the stored value unchanged."""
+    if isinstance(patch, str):
+        return bool(stored == patch)
+    if not isinstance(patch, dict):
+        return canonical_json(stored) == canonical_json(patch)  # compared as JSON, because in Python 1 == True
+    if not isinstance(stored, dict):
+        return False
+    for name, value in patch.items():
+        if value is None:  # null removes the field
+            if name in stored:
+                return False
+        elif name not in stored or not is_noop(stored[name], value):
+            return False
+    return True
+
+
+def targeted_values(stored: Any, patch: Any) -> Any:
+    """Return the stored value reduced to the fields that a patch mentions."""
+    if isinstance(patch, dict) and isinstance(stored, dict):
+        return {name: targeted_values(stored[name], value) for name, value in patch.items() if name in stored}
+    return stored

@@ -1,0 +1,150 @@
+"""Decide whether an existing object is the operator's to write, or would have to be adopted first.
+
+An object is the operator's own if the reconciled object is its controller. An object without a controller is the
+operator's own if one of the operator's field managers has applied fields in it. An object of another controller is never
+adopted.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import shlex
+from collections.abc import Sequence
+
+from informer.controller.failures import RetryError
+from informer.controller.writes.managed_fields import applied_fields, manager_name
+from informer.controller.writes.ownership.owner_references import (
+    Reference,
+    controller_of,
+    controller_reference,
+    identity,
+    references_of,
+)
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+
+_log = logging.getLogger("informer.controller")
+
+MARKER_ANNOTATION = "kube-informer/applied-by"
+"""An annotation that we apply so that we still own one field after a person has edited all the others.
+
+Its value is never read. What counts is that `managedFields` lists it under the operator's field manager.
+"""
+
+
+def creator_name(reconcile: ReconcileWriter) -> str:
+    """Return the field manager for objects that are created once.
+
+    It differs from the operator's usual field manager, whose next apply would remove the fields set at creation.
+    """
+    return manager_name(reconcile.writer.name, "created")
+
+
+async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
+    """Raise RetryError if an object is controlled by a deleted predecessor of the reconciled object.
+
+    The predecessor had the same name and another uid. The garbage collector is about to delete its dependents.
+    """
+    controller = controller_of(references_of(obj))
+    if reconcile.reconciled is None or controller is None or controller["uid"] == reconcile.uid:
+        return
+    if identity(controller)[:3] == identity(await controller_reference(reconcile))[:3]:
+        earlier = f"{controller['kind']} {controller['name']}"
+        raise RetryError(f"{resource} {obj.key} still belongs to an earlier {earlier}, with which it goes")
+
+
+async def needs_adoption(
+    reconcile: ReconcileWriter,
+    resource: Resource,
+    obj: KubeObject,
+    wanted: Sequence[Reference],
+    *,
+    adopt: bool | None,
+    shared: bool,
+    takes_fields: bool,
+    written_before: bool,
+) -> bool:
+    """Return whether an apply would adopt an object that the operator did not create.
+
+    Args:
+        reconcile: The reconcile that makes the apply.
+        resource: The resource of the object.
+        obj: The existing object.
+        wanted: The owner references that the apply would set.
+        adopt: The `adopt` argument of `Context.apply`.
+        shared: The apply uses a field manager per reconciled object.
+        takes_fields: The apply would take fields from other field managers.
+        written_before: This process has applied to the object before. The object then counts as the operator's own,
+            even if other field managers have since taken all of its fields.
+
+    Raises:
+        ValueError: The object belongs to another controller, or would be adopted although `adopt` is False.
+        RetryError: The object is about to be garbage collected with a predecessor of the reconciled object.
+    """
+    if obj.uid == reconcile.uid:
+        return False
+    controller = controller_of(references_of(obj))
+    if controller and controller["uid"] == reconcile.uid:
+        return False
+
+    is_our_work = written_before or _has_our_fields(reconcile, obj, shared=shared)
+    if controller:
+        keeps_controller = controller["uid"] in {one["uid"] for one in wanted}
+        if keeps_controller and (is_our_work or adopt is not False):
+            return False  # the caller has named this controller in the body
+        takes_nothing = not takes_fields and not controller_of(wanted)
+        if takes_nothing and adopt is not False:
+            return False  # the apply only adds a further, non-controlling owner
+        await require_no_earlier_owner(reconcile, resource, obj)
+        raise ValueError(
+            f"{resource} {obj.key} belongs to another controller: {controller['kind']} {controller['name']}"
+        )
+
+    if is_our_work:
+        return False
+    if adopt is False:
+        command = await _hand_over_command(reconcile, resource, obj)
+        raise ValueError(
+            f"{resource} {obj.key} exists and this operator has not made it, so it stays unchanged."
+            " Choose another name, or pass adopt=True to take over all such objects."
+            f" To make it the operator's own, as after a restore, run: {command}"
+        )
+    return True
+
+
+def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool) -> bool:
+    """Return whether one of the operator's field managers has applied fields in an object.
+
+    Fields that were applied with `shared=True` count only for another shared apply. Contributing to an object does not
+    entitle the operator to the whole object.
+    """
+    operator = reconcile.writer.name
+    managers = applied_fields(obj).keys()
+    if operator in managers or creator_name(reconcile) in managers:
+        return True
+    return shared and any(manager.startswith(f"{operator}/") for manager in managers)
+
+
+async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
+    """Return a shell command that applies the marker annotation as the operator. The uid stops it from creating anything."""
+    operator = reconcile.writer.name
+    namespace = {"namespace": obj.namespace} if obj.namespace else {}
+    metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARKER_ANNOTATION: operator}}
+    body = {"apiVersion": resource.api_version, "kind": await reconcile.writer.kind_of(resource), "metadata": metadata}
+    apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={operator}", "-f", "-"]
+    return f"printf %s {shlex.quote(json.dumps(body, separators=(',', ':')))} | {shlex.join(apply)}"
+
+
+def report_adoption(reconcile: ReconcileWriter, resource: Resource, key: str) -> None:
+    """Log a warning and record an Event for an object that was adopted without an explicit `adopt=True`."""
+    text = (
+        f"took over {resource} {key}, which this operator had not made; it will be deleted with its owner."
+        " Pass adopt=False to apply() to leave such objects alone, or adopt=True if this is intended"
+    )
+    extra = {"controller": reconcile.controller, "key": reconcile.key}
+    _log.warning("controller %s: %s %s", reconcile.controller, reconcile.key, text, extra=extra)
+    reconciled = reconcile.reconciled
+    if reconciled:
+        reconcile.writer.events.record(reconciled.resource, reconciled.object, "Adopted", text, warning=True)

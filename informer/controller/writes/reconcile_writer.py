@@ -1,0 +1,164 @@
+"""`ReconcileWriter`: the state that all writes of one reconcile share, and the requests that update it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from attrs import Factory, define, field, frozen
+
+from informer.controller.writes.record.history import History
+from informer.controller.writes.record.observed_state import ObservedState
+from informer.controller.writes.record.results import LastWrite, Write
+from informer.controller.writes.send.calls import Calls
+from informer.controller.writes.send.request import Request
+from informer.controller.writes.send.writer import Writer
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject, make_key
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.models.reader import Reader
+
+# The finalizers through which `kubectl delete --cascade=orphan|foreground` instructs the garbage collector.
+ORPHAN = "orphan"
+FOREGROUND = "foregroundDeletion"
+
+
+@frozen
+class Reconciled:
+    """The object being reconciled.
+
+    Attributes:
+        resource: The resource that the controller reconciles.
+        object: The object as it was when the reconcile began. `ObservedState` has its later states.
+        reader: The reader of the controller's model, or None if the controller has no model.
+    """
+
+    resource: Resource
+    object: KubeObject | QuarantinedObject
+    reader: Reader[Any] | None
+
+
+@define(eq=False)
+class ReconcileWriter:
+    """The state that all writes of one reconcile share.
+
+    Attributes:
+        writer: The `Manager`'s connection to the API server and to its caches.
+        controller: The name of the controller.
+        key: The key being reconciled.
+        history: What earlier reconciles of this key have written.
+        reconciled: The object being reconciled. None for a singleton, which is a controller without an object.
+        instance: The model instance that was passed to the reconcile function, if the controller has a model.
+        observed: The newest known state of each object.
+        calls: Runs the write calls in order and within their time limit.
+        writes: The completed writes, oldest first. The key is not reconciled again until the caches have seen them.
+    """
+
+    writer: Writer
+    controller: str
+    key: str
+    history: History
+    reconciled: Reconciled | None = None
+    instance: Any = field(default=None, init=False)
+    observed: ObservedState = field(init=False)
+    calls: Calls = field(init=False)
+    writes: list[Write] = Factory(list)
+    _written_versions: dict[tuple[Resource, str], str] = Factory(dict)
+
+    def __attrs_post_init__(self) -> None:
+        reconciled = (self.reconciled.resource, self.reconciled.object) if self.reconciled else None
+        self.observed = ObservedState(self.writer, reconciled)
+        self.calls = Calls(self.observed, self.history)
+
+    # ------------------------------------------------------------------ the object being reconciled
+
+    @property
+    def object(self) -> KubeObject | QuarantinedObject | None:
+        """The reconciled object as it was when the reconcile began. None for a singleton."""
+        return self.reconciled.object if self.reconciled else None
+
+    @property
+    def uid(self) -> str:
+        """The uid of the reconciled object. Empty for a singleton."""
+        return self.reconciled.object.uid if self.reconciled else ""
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of the reconciled object. Empty for a cluster-scoped object and for a singleton."""
+        return self.reconciled.object.namespace if self.reconciled else ""
+
+    @property
+    def finalizing(self) -> bool:
+        """Whether the reconciled object is being deleted, which means that the caller is a finalizer."""
+        return self.reconciled is not None and self.reconciled.object.metadata.deletion_timestamp is not None
+
+    def is_reconciled(self, resource: Resource, key: str) -> bool:
+        """Return whether a resource and key name the object being reconciled."""
+        return self.reconciled is not None and (key, resource) == (self.key, self.reconciled.resource)
+
+    def key_of(self, resource: Resource, name: str, namespace: str) -> str:
+        """Return the key of an object. The namespace defaults to that of the reconciled object.
+
+        Raises:
+            ValueError: The resource is namespaced, and there is no namespace to default to.
+        """
+        if resource.namespaced:
+            namespace = namespace or self.namespace
+            if not namespace:
+                # Without a namespace the server would respond 404, as if the object had been deleted.
+                raise ValueError(f"{resource} {name} needs a namespace: {self.key} has none that could be meant")
+        return make_key(namespace, name)
+
+    # ------------------------------------------------------------------ requests
+
+    async def read(self, resource: Resource, key: str, *, by_patch: bool = False) -> KubeObject | None:
+        """Fetch the live state of an object and remember it. Return None if the object does not exist.
+
+        With `by_patch`, the read is a dry-run patch, which needs only the RBAC verb `patch`.
+        """
+        read = self.writer.read_by_patch if by_patch else self.writer.read
+        live = await read(resource, key)
+        self.observed.on_read(resource, key, live)
+        return live
+
+    async def write(self, resource: Resource, key: str, request: Request) -> KubeObject:
+        """Send a request whose response is an object, and remember that object."""
+        response = KubeObject.parse(await self.send(resource, key, request))
+        self.add_write(resource, response, is_whole_object=request.subresource != "scale")
+        return response
+
+    async def send(self, resource: Resource, key: str, request: Request) -> bytes:
+        """Send a request and return the raw response. If its outcome is unknown, stop trusting the cached object."""
+        try:
+            return await self.writer.send(resource, key, request)
+        except (ApiError, asyncio.CancelledError) as error:
+            if may_have_been_stored(error):
+                self.observed.on_write(resource, key, LastWrite())
+            raise
+
+    # ------------------------------------------------------------------ completed writes
+
+    def add_write(self, resource: Resource, response: KubeObject, *, is_whole_object: bool) -> None:
+        """Remember a completed write. If the response is not the whole object, only its uid and version are used."""
+        self._append(Write(resource, response.key, response.uid, response.resource_version, response))
+        last = LastWrite(response.uid, response.resource_version)
+        self.observed.on_write(resource, response.key, last, response if is_whole_object else None)
+
+    def add_deletion(self, resource: Resource, key: str, uid: str, version: str) -> None:
+        """Remember a completed DELETE."""
+        self._append(Write(resource, key, uid, version, None))
+        self.observed.on_write(resource, key, LastWrite(uid))
+
+    def written_version(self, resource: Resource, key: str) -> str:
+        """Return the resourceVersion of this reconcile's last write to an object. Empty if there was none."""
+        return self._written_versions.get((resource, key), "")
+
+    def _append(self, write: Write) -> None:
+        self.writes.append(write)
+        self._written_versions[write.resource, write.key] = write.version
+
+
+def may_have_been_stored(error: ApiError | asyncio.CancelledError) -> bool:
+    """Return whether a failed write may have taken effect anyway. Only a 4xx response rules that out."""
+    return not (isinstance(error, ApiError) and 400 <= (error.status or 0) < 500)

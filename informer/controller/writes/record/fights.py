@@ -1,0 +1,119 @@
+"""Describe a write fight: which write keeps being undone, and by which field manager. `History` applies the backoff."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any, Self
+
+from attrs import frozen
+
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.managed_fields import Path, is_partial, managers_of
+from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+from informer.core.selectors import name_selector
+
+
+@frozen
+class WriteFight:
+    """A write that had to be repeated because another program undid it.
+
+    Attributes:
+        description: The text for the log. It names fields but never their values, which may be secret.
+        spec_of: The uid of the object if the repeated write changed its spec (see `spec_revision`), otherwise empty.
+    """
+
+    description: str
+    spec_of: str = ""
+
+    @classmethod
+    def deleted_again(cls, resource: Resource, key: str) -> Self:
+        """Describe an object that someone deleted, so that we had to create it again."""
+        hint = _watch_hint(resource, key)
+        return cls(f"{resource} {key} is deleted each time; the audit log says by whom. {hint}")
+
+    @classmethod
+    def created_again(cls, resource: Resource, key: str, found: KubeObject | None) -> Self:
+        """Describe an object that someone recreated, so that we had to delete it again."""
+        managers = managers_of(found, ()) if found else []
+        return cls(f"{resource} {key} is created again{_by(managers)}. {_watch_hint(resource, key)}")
+
+    @classmethod
+    def taken_again(cls, resource: Resource, key: str, managers: list[str]) -> Self:
+        """Describe fields that `take_fields_of` removed and that their field managers have set again."""
+        hint = _watch_hint(resource, key)
+        return cls(f"what take_fields_of removes from {resource} {key} is set again{_by(managers)}. {hint}")
+
+    @classmethod
+    def field_reverted(
+        cls, resource: Resource, body: Mapping[str, Any], before: KubeObject, after: KubeObject, applied_by: str = ""
+    ) -> list[Self]:
+        """Describe the first field that a repeated write has changed. Return an empty list if it changed none.
+
+        `applied_by` is our field manager in an apply without `shared=True`. If no other manager owned the field, the
+        operator is fighting with itself, and the description says how to stop that.
+        """
+        path = next(changed_fields(body, before, after), None)
+        if path is None:
+            return []
+        managers = managers_of(before, path)
+        text = f"{field_text(path)!r} of {resource} {after.key} is changed back{_by(managers)}."
+        if applied_by and set(managers) <= {applied_by}:
+            text += " If several objects or controllers of this operator apply it, pass shared=True."
+        changed_spec = spec_revision(before) != spec_revision(after)
+        return [cls(f"{text} {_watch_hint(resource, after.key)}", after.uid if changed_spec else "")]
+
+
+def spec_revision(obj: KubeObject | QuarantinedObject) -> int:
+    """Return `metadata.generation`. For a kind without one, return a hash of everything but metadata and status."""
+    if obj.metadata.generation or not isinstance(obj, KubeObject):
+        return obj.metadata.generation
+    return hash(canonical_json(obj.to_dict() | dict.fromkeys(("apiVersion", "kind", "metadata", "status"))))
+
+
+def changed_fields(body: Mapping[str, Any], before: KubeObject, after: KubeObject) -> Iterator[Path]:
+    """Yield the paths of the fields in a body whose values the write has changed."""
+    if before.resource_version == after.resource_version:
+        return
+    content = {name: value for name, value in body.items() if name not in {"apiVersion", "kind"}}
+    for path in _differences(content, before.to_dict(), after.to_dict()):
+        if is_partial(before) and path[0] != "metadata":
+            yield path[:1]  # a metadata-only cache has no old values, so we cannot tell which nested field changed
+        else:
+            yield path
+
+
+def field_text(path: Path) -> str:
+    """Format a path in the usual notation, such as `spec.ports[0].name`."""
+    return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)[1:]
+
+
+def _differences(body: Any, before: Any, after: Any, path: Path = ()) -> Iterator[Path]:
+    """Yield the paths of the fields in a body at which two states differ."""
+    if before == after:
+        return
+    if isinstance(body, Mapping) and isinstance(after, dict):
+        for name, value in body.items():
+            old = before.get(name) if isinstance(before, dict) else None
+            yield from _differences(value, old, after.get(name), (*path, name))
+    elif isinstance(before, list) and isinstance(after, list) and len(before) == len(after):
+        for index, (old, new) in enumerate(zip(before, after, strict=True)):
+            if old != new:
+                yield next(_differences(new, old, new, (*path, index)), (*path, index))
+    else:
+        yield path
+
+
+def _by(managers: list[str]) -> str:
+    return f" by {' or '.join(map(repr, managers))}" if managers else ""
+
+
+def _watch_hint(resource: Resource, key: str) -> str:
+    """Return a sentence with the kubectl command that shows the fight as it happens."""
+    namespace, _, name = key.rpartition("/")
+    words = [str(resource) if resource.group else resource.plural, f"--field-selector={name_selector(name)}"]
+    if namespace:
+        words += ["-n", namespace]
+    return f"To see it happen, run: kubectl get {shlex.join(words)} --watch -o yaml --show-managed-fields"

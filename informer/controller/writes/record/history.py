@@ -1,0 +1,201 @@
+"""What a controller remembers about one key between reconciles: its last writes, and when it may be reconciled again.
+
+During a reconcile, `add` records each write and reports whether the previous reconcile made the same one. If that write
+had to be repeated because someone undid it, the pipeline appends a `WriteFight`. `end_reconcile` then starts or extends
+an exponential backoff, which the runner reads through `wait_seconds`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Any, TypeAlias
+
+import msgspec
+from attrs import Factory, define
+
+from informer.cache.backoff import RETRY_AFTER_CAP
+from informer.controller.failures import is_race
+from informer.controller.workqueue import Backoff
+from informer.controller.writes.noop.server_side_apply import Fingerprint
+from informer.controller.writes.record.fights import WriteFight, spec_revision
+from informer.controller.writes.record.hot_loops import HotLoopDetector
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+
+FIGHT_SECONDS = 60.0
+"""A write that must be repeated within this time is part of a fight. It is also the longest backoff in a fight."""
+_WARN_AT_REPEATS = 5
+_MAX_OWNERS = 1000
+
+WriteId: TypeAlias = tuple[Resource, str, str | int | None]
+"""Identifies a write across reconciles: the resource, the key, and a part that separates writes to the same object.
+
+That part is the field manager for an apply, None for a delete, and the digest of the body for other verbs.
+"""
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+class WriteRecord(msgspec.Struct, gc=False, frozen=True):
+    """What is remembered about one write.
+
+    Attributes:
+        digest: A hash of what the caller asked for.
+        uid: The uid of the object.
+        version: For an apply, the latest resourceVersion at which repeating it is known to be a no-op.
+        fingerprint: For an apply, hashes of the fields that it owned afterwards and of their values.
+        uncached: For an apply, the object's metadata if no informer caches the object. With it, the next apply needs one
+            request instead of three.
+        not_taken: For an apply, a hash of the fields that `take_fields_of` had to leave with their field managers.
+        futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
+            it failed to change.
+        time: The event loop's time at the write.
+    """
+
+    digest: int
+    uid: str
+    version: str = ""
+    fingerprint: Fingerprint | None = None
+    uncached: KubeObject | None = None
+    not_taken: int = 0
+    futile_on: int | None = None
+    time: float = msgspec.field(default_factory=_now)
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether the write was made less than `FIGHT_SECONDS` ago."""
+        return _now() - self.time < FIGHT_SECONDS
+
+
+@define(eq=False)
+class History:
+    """What a controller remembers about one key between reconciles.
+
+    Attributes:
+        uid: The uid of the reconciled object. Empty for a singleton.
+        fights: The writes that the running reconcile had to repeat because someone undid them.
+        hot_loop: Counts consecutive reconciles that were each triggered by the writes of the one before.
+        races: The number of consecutive reconciles that failed because another writer got there first.
+        deferred_owners: For each object that a finalizer created without its owner reference, the object's uid and that
+            reference. See `ownership/deferred_owners.py`.
+    """
+
+    uid: str
+    fights: list[WriteFight] = Factory(list)
+    hot_loop: HotLoopDetector = Factory(HotLoopDetector)
+    races: int = 0
+    deferred_owners: dict[WriteId, tuple[str, Any]] = Factory(dict)
+    _owners: dict[tuple[str, str], None] = Factory(dict)  # an ordered set of (object's uid, owner's uid)
+    _earlier: dict[WriteId, WriteRecord] = Factory(dict)  # from the last reconcile that sent a write
+    _current: dict[WriteId, WriteRecord] = Factory(dict)  # written or looked up by the running reconcile
+    _has_written: bool = False
+    _repeats: int = 0  # reconciles in the current fight
+    _backoff_until: float = -math.inf
+    _backoff_revision: int | None = None  # of the reconciled object's spec; None if an edit does not end the backoff
+    _backoff_while_finalizing: bool = False
+    _retry_after_until: float = -math.inf
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is nothing to remember, so that the runner can discard this history."""
+        return not (self._earlier or self._owners or self.races or self._retry_after_until > _now())
+
+    # ------------------------------------------------------------------ writes
+
+    def last(self, write_id: WriteId) -> WriteRecord | None:
+        """Return the latest record of a write, and keep it for the next reconcile. Records that go unused are dropped."""
+        if write_id in self._earlier:
+            return self._current.setdefault(write_id, self._earlier[write_id])
+        return self._current.get(write_id)
+
+    def add(self, write_id: WriteId, record: WriteRecord) -> WriteRecord | None:
+        """Record a write that was sent. If an earlier reconcile recently sent the same write, return that record."""
+        self._current[write_id] = record
+        self._has_written = True
+        earlier = self._earlier.get(write_id)
+        if earlier is None or earlier.digest != record.digest:
+            return None
+        # Time spent in backoff does not count. Otherwise the longest backoff would make the fight look finished.
+        quiet_since = max(earlier.time, self._backoff_until)
+        return earlier if record.time - quiet_since < FIGHT_SECONDS else None
+
+    def confirm(self, write_id: WriteId, record: WriteRecord, version: str) -> None:
+        """Record that a write was skipped because it is a no-op at this resourceVersion."""
+        self._current[write_id] = msgspec.structs.replace(record, version=version)
+        if not self._has_written:
+            self._earlier[write_id] = self._current[write_id]
+
+    # ------------------------------------------------------------------ owners
+
+    def add_owners(self, obj: KubeObject | QuarantinedObject) -> None:
+        """Remember an object's owners for `has_lost_owner`. The reconciled object is omitted, as it can always be read."""
+        self._owners |= {(obj.uid, one.uid): None for one in obj.metadata.owner_references if one.uid != self.uid}
+        while len(self._owners) > _MAX_OWNERS:
+            del self._owners[next(iter(self._owners))]
+
+    def has_lost_owner(self, obj: KubeObject | QuarantinedObject, uid: str) -> bool:
+        """Return whether an object once had an owner with this uid and no longer has it."""
+        return (obj.uid, uid) in self._owners and all(one.uid != uid for one in obj.metadata.owner_references)
+
+    # ------------------------------------------------------------------ when the next reconcile may begin
+
+    def honour_retry_after(self, outcome: object) -> None:
+        """Delay the next reconcile if `outcome` is an error with a Retry-After."""
+        if isinstance(outcome, ApiError) and outcome.retry_after:
+            until = _now() + min(outcome.retry_after, RETRY_AFTER_CAP)
+            self._retry_after_until = max(self._retry_after_until, until)
+
+    def end_reconcile(self, obj: KubeObject | QuarantinedObject | None, outcome: object, backoff: Backoff) -> str:
+        """Close the records of a reconcile, and back off if it was part of a fight.
+
+        Returns:
+            The description of the fight if it should be logged now, otherwise an empty string.
+        """
+        self.honour_retry_after(outcome)
+        self.races = self.races + 1 if is_race(outcome) else 0
+        if self._has_written:
+            self._earlier = self._current
+        self._current = {}
+        self._has_written = False
+        self.hot_loop.evidence = []
+
+        fights = self.fights
+        self.fights = []
+        if not fights:
+            self._backoff_until = min(self._backoff_until, _now())
+            return ""
+        self._back_off(obj, fights, backoff)
+        return fights[0].description if self._repeats == _WARN_AT_REPEATS else ""
+
+    def _back_off(self, obj: KubeObject | QuarantinedObject | None, fights: list[WriteFight], backoff: Backoff) -> None:
+        now = _now()
+        is_same_fight = now - self._backoff_until < FIGHT_SECONDS
+        self._repeats = self._repeats + 1 if is_same_fight else 1
+        self._backoff_until = now + min(backoff.delay(self._repeats), FIGHT_SECONDS)
+        self._backoff_while_finalizing = obj is not None and obj.metadata.deletion_timestamp is not None
+        if obj is None or any(fight.spec_of == obj.uid for fight in fights):
+            # If the fight is about the reconciled object's own spec, each edit of it is just the opponent's next move.
+            self._backoff_revision = None
+        else:
+            self._backoff_revision = spec_revision(obj)
+
+    def wait_seconds(self, obj: KubeObject | QuarantinedObject | None) -> float:
+        """Return how long the next reconcile must wait because of a fight or a Retry-After."""
+        now = _now()
+        until = max(now, self._retry_after_until)
+        if now < self._backoff_until and not (obj and self._ends_backoff(obj)):
+            until = max(until, self._backoff_until)
+        return until - now
+
+    def _ends_backoff(self, obj: KubeObject | QuarantinedObject) -> bool:
+        """Return whether the object was recreated, deleted or edited. A user's change must not wait for a fight."""
+        if obj.uid != self.uid:
+            return True
+        if self._backoff_while_finalizing != (obj.metadata.deletion_timestamp is not None):
+            return True
+        return self._backoff_revision is not None and self._backoff_revision != spec_revision(obj)

@@ -1,0 +1,97 @@
+"""Detect a hot loop: each reconcile writes a new value, such as a timestamp, and that write triggers the next reconcile.
+
+`Run.warn_of_loop` calls `count_reconcile` for each consecutive reconcile that triggered its own successor. A warning is
+due only if the same field changed in every one of the last reconciles, because a reconcile function that advances a
+different field each time is making progress.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple, Protocol, TypeAlias
+
+from attrs import Factory, define, frozen
+
+from informer.controller.writes.managed_fields import Path
+from informer.controller.writes.record.fights import changed_fields, field_text
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+
+WARN_AT = 20
+"""The number of consecutive self-triggered reconciles that causes the warning. A step-by-step rollout needs fewer."""
+_COMPARE_FROM = 10
+"""The first reconcile of a series whose writes are compared. Shorter series are normal and should cost no CPU time."""
+_SHOWN_FIELDS = 3
+
+ChangedField: TypeAlias = tuple[Resource, str, Path]
+"""The resource and key of an object, and the path of a field in it."""
+
+
+class LoopEvidence(Protocol):
+    """What one write has changed. The fields are computed only once a hot loop is suspected."""
+
+    def fields(self) -> Iterator[ChangedField]:
+        """Yield the changed fields."""
+
+
+@frozen
+class FieldChanges:
+    """A body that was written, with the states of the object before and after the write."""
+
+    resource: Resource
+    body: Mapping[str, Any]
+    before: KubeObject
+    after: KubeObject
+
+    def fields(self) -> Iterator[ChangedField]:
+        """Yield each changed field and each of its parents, so that a map which gains a new key each time is noticed."""
+        for path in changed_fields(self.body, self.before, self.after):
+            if path != ("metadata", "resourceVersion"):
+                yield from ((self.resource, self.after.key, path[:end]) for end in range(1, len(path) + 1))
+
+
+class LoopWarning(NamedTuple):
+    """The text of a warning, and a value that identifies the loop so that it is logged only once."""
+
+    text: str
+    same_as: object
+
+
+@define(eq=False)
+class HotLoopDetector:
+    """Tracks the consecutive reconciles of one key that each triggered the next one by their own writes.
+
+    Attributes:
+        reconciles: The length of the series so far.
+        evidence: What the writes of the running reconcile have changed.
+    """
+
+    reconciles: int = 0
+    evidence: list[LoopEvidence] = Factory(list)
+    _always_changed: set[ChangedField] = Factory(set)  # the fields that every compared reconcile has changed
+
+    def count_reconcile(self) -> LoopWarning | None:
+        """Add the reconcile that has just ended to the series. Return a warning when the series reaches `WARN_AT`."""
+        self.reconciles += 1
+        if not _COMPARE_FROM <= self.reconciles <= WARN_AT:
+            return None
+        changed = {field for write in self.evidence for field in write.fields()}
+        if self.reconciles == _COMPARE_FROM:
+            self._always_changed = changed
+        else:
+            self._always_changed &= changed
+        if not self._always_changed:
+            self.reconciles = _COMPARE_FROM - 1  # no common field, so the comparison starts over
+        return self._warning() if self.reconciles == WARN_AT else None
+
+    def _warning(self) -> LoopWarning:
+        resource, key, deepest = max(self._always_changed, key=lambda field: (len(field[2]), str(field)))
+        paths = {path for *where, path in self._always_changed if where == [resource, key]}
+        leaves = paths - {path[:-1] for path in paths}
+        names = " and ".join(sorted(repr(field_text(path)) for path in leaves)[:_SHOWN_FIELDS])
+        text = (
+            f"each run writes a new value to {names} of {resource} {key}, and that change causes"
+            " the next run. Unless this is intended, leave the field out, write it only when something else has changed,"
+            " or name the changes that matter with changed=, such as changed=lambda obj: obj['spec']"
+        )
+        return LoopWarning(text, (resource, deepest[:2]))  # a deeper path may contain the names of objects

@@ -1,0 +1,3 @@
+"""Stage 4 of a write: send the request to the API server."""
+
+from __future__ import annotations

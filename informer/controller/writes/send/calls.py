@@ -1,0 +1,97 @@
+"""Run the write calls of one reconcile: in order for each object, within a time limit, and safe from cancellation."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias, TypeVar
+
+from informer.controller.writes.record.history import History
+from informer.controller.writes.record.observed_state import ObservedState
+from informer.controller.writes.record.results import ObjectId, object_id
+from informer.core.errors import ApiError
+from informer.core.resource import Resource
+from informer.core.tasks import create_task
+from informer.listerwatcher import timeouts
+
+T = TypeVar("T")
+
+_Undo: TypeAlias = Callable[[], Awaitable[None]]
+
+
+class Calls:
+    """The write calls of one reconcile. A call may consist of several requests.
+
+    Attributes:
+        in_flight: The tasks of the calls that have not finished.
+    """
+
+    def __init__(self, observed: ObservedState, history: History) -> None:
+        self.in_flight: set[asyncio.Task[Any]] = set()
+        self._observed = observed
+        self._history = history
+        self._locks: defaultdict[ObjectId, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def run(
+        self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], *, undo: _Undo | None = None
+    ) -> T:
+        """Run a call that writes one object, and run `undo` if the call fails.
+
+        The call has a task of its own, and continues if the reconcile is cancelled. Otherwise we would not learn whether
+        the server has stored the write, and the next reconcile could act on a cache that lacks it.
+        """
+        task = create_task(self._run_in_order(resource, key, call, undo))
+        self.in_flight.add(task)
+        task.add_done_callback(self._on_done)
+        return await asyncio.shield(task)
+
+    async def finish(self) -> None:
+        """Wait for the calls that are still running after the reconcile function has ended."""
+        while self.in_flight:
+            await asyncio.wait(self.in_flight)
+
+    def cancel(self) -> None:
+        """Cancel the running calls, because another process may have become the leader."""
+        for task in self.in_flight:
+            task.cancel()
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        self.in_flight.discard(task)
+        if not task.cancelled():
+            task.exception()  # a cancelled reconcile never retrieves the exception, and asyncio would log that
+
+    async def _run_in_order(
+        self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], undo: _Undo | None
+    ) -> T:
+        """Wait for earlier calls to the same object, so that the last call wins. The wait counts toward the time limit."""
+        deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
+        async with self._locks[object_id(resource, key)]:
+            try:
+                return await self._run_until(deadline, resource, key, call)
+            except Exception:
+                if undo:
+                    await undo()
+                raise
+
+    async def _run_until(self, deadline: float, resource: Resource, key: str, call: Callable[[], Awaitable[T]]) -> T:
+        """Run a call, and repeat it after a Retry-After that fits before the deadline.
+
+        The whole call is repeated and not only the rejected request, because its checks are out of date after the wait.
+        """
+        while True:
+            self._observed.begin_call(resource, key)
+            try:
+                async with asyncio.timeout_at(deadline):
+                    return await call()
+            except TimeoutError as error:
+                message = f"the write to {key}: no answer within {timeouts.ONE_OBJECT:g} s"
+                raise ApiError(message, reason="Timeout") from error
+            except ApiError as error:
+                wait_seconds = error.retry_after
+                if not wait_seconds or asyncio.get_running_loop().time() + wait_seconds >= deadline:
+                    # Delay the next reconcile now, because the reconcile function may catch the error.
+                    self._history.honour_retry_after(error)
+                    raise
+            # This blocks a worker on purpose. A free worker would send the next key's writes to an overloaded server.
+            await asyncio.sleep(wait_seconds)

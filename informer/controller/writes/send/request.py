@@ -1,0 +1,48 @@
+"""`Request`: the parts of an HTTP request that differ between kinds of write."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from informer.controller.writes.encode.canonical import canonical_json
+
+# With the usual content type, the Kubernetes clients would serialize the body themselves, and would write an emoji as
+# a pair of JSON escapes that the server's YAML parser rejects. The charset suffix makes them pass our bytes through.
+_APPLY = "application/apply-patch+yaml; charset=utf-8"
+
+
+class Request(NamedTuple):
+    """One write request, without the resource and key that determine its path.
+
+    Attributes:
+        verb: The `verb` label under which `informer_writes_total` counts the request.
+        method: The HTTP method. A POST goes to the collection, and any other method to the object.
+        body: A mapping to send as JSON, or bytes to send unchanged.
+        content_type: The content type of the body.
+        subresource: The subresource, such as `status`. Empty for the object itself.
+        query: Query parameters. `fieldManager` defaults to the name of the `Manager`.
+    """
+
+    verb: str
+    method: str
+    body: Mapping[str, Any] | bytes
+    content_type: str = "application/json"
+    subresource: str = ""
+    query: Mapping[str, str] = {}
+
+    @classmethod
+    def merge_patch(cls, patch: Mapping[str, Any], subresource: str = "") -> Request:
+        """Return the request for a JSON merge patch."""
+        return cls(patch_verb(subresource), "PATCH", patch, "application/merge-patch+json", subresource)
+
+    @classmethod
+    def apply(cls, body: Mapping[str, Any], field_manager: str, *, force: bool) -> Request:
+        """Return the request for a server-side apply."""
+        query = {"fieldManager": field_manager, "force": "true" if force else "false"}
+        return cls("apply", "PATCH", canonical_json(body), _APPLY, query=query)
+
+
+def patch_verb(subresource: str) -> str:
+    """Return the `verb` label for a merge patch: `patch`, `patch_status` or `patch_scale`."""
+    return f"patch_{subresource}" if subresource else "patch"

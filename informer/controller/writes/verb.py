@@ -1,0 +1,213 @@
+"""`Verb`, the interface between the pipeline and one kind of write, and `Attempt`, the data that the stages pass on."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeAlias
+
+from attrs import Factory, define
+
+from informer.controller.writes.ownership.owner_references import (
+    Reference,
+    controller_reference,
+    identity,
+    references_of,
+)
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.record.fights import WriteFight
+from informer.controller.writes.record.history import WriteId, WriteRecord
+from informer.controller.writes.record.hot_loops import FieldChanges, LoopEvidence
+from informer.controller.writes.send.request import Request
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+from informer.core.quarantined import QuarantinedObject
+from informer.core.resource import Resource
+
+Base: TypeAlias = KubeObject | QuarantinedObject
+"""The state that a write is planned against. Only the object being finalized can be a quarantined one."""
+
+
+@define(eq=False)
+class Attempt:
+    """One pass of a write through stages 2 to 5. A write needs several passes if it meets a conflict.
+
+    Attributes:
+        body: The body for this pass. It starts as `Verb.body`, and the stages replace it with adjusted copies.
+        base: The state that the pass is planned against. None if the object is unknown or assumed not to exist.
+        before: The state that stage 5 compares the response with. It starts as the base, unless that is quarantined.
+        retries: The number of earlier passes.
+        has_precondition: The server will reject the request if the object no longer matches the base.
+        owners: The owner references that stage 3 found safe to send.
+        owners_checked: Stage 3 has checked the owner references.
+        reached_send: Stage 4 has begun, so an error comes from the write itself and not from an earlier check.
+    """
+
+    body: Mapping[str, Any]
+    base: Base | None
+    before: KubeObject | None
+    retries: int = 0
+    has_precondition: bool = False
+    owners: list[Reference] = Factory(list)
+    owners_checked: bool = False
+    reached_send: bool = False
+
+    @classmethod
+    def first(cls, body: Mapping[str, Any], base: Base | None) -> Attempt:
+        """Return the first pass of a write."""
+        return cls(body, base, before=base if isinstance(base, KubeObject) else None)
+
+    def next(self, body: Mapping[str, Any], base: Base | None) -> Attempt:
+        """Return the pass that follows this one, planned against a newer base."""
+        following = Attempt.first(body, base)
+        following.retries = self.retries + 1
+        return following
+
+    def set_metadata(self, name: str, value: object) -> None:
+        """Set one field of the body's metadata, without modifying the verb's own body."""
+        metadata = self.body.get("metadata") or {}
+        self.body = {**self.body, "metadata": {**metadata, name: value}}
+
+    def set_owners(self, owners: list[Reference]) -> None:
+        """Replace the owner references in the body."""
+        self.owners = owners
+        self.set_metadata("ownerReferences", owners or None)
+
+
+class Verb(ABC):
+    """One call of a write method of `Context`.
+
+    A subclass encodes the caller's body in its constructor (stage 1) and implements `request`. Every other method has
+    a safe default: the request is always sent, an error is raised to the caller, and owner references, write fights and
+    hot loops are handled by the pipeline. The methods are listed in the order in which the pipeline calls them.
+
+    Attributes:
+        reconcile: The state that the writes of this reconcile share.
+        resource: The resource of the object to write.
+        key: The key of the object to write.
+        body: The encoded body. It is never modified, because every attempt starts from it.
+        digest: A hash of what the caller asked for. Calls with equal digests count as the same write.
+        owned: The pipeline adds an owner reference that makes the reconciled object the controller of this object.
+        subresource: The subresource that is written, such as `status`. Empty for the object itself.
+    """
+
+    subresource = ""
+
+    def __init__(
+        self,
+        reconcile: ReconcileWriter,
+        resource: Resource,
+        key: str,
+        body: Mapping[str, Any],
+        *,
+        digest: int,
+        owned: bool = False,
+    ) -> None:
+        self.reconcile = reconcile
+        self.resource = resource
+        self.key = key
+        self.body = body
+        self.digest = digest
+        self.owned = owned
+        self._wanted_owners: list[Reference] | None = None
+
+    @property
+    def targets_reconciled_object(self) -> bool:
+        """Whether the object to write is the object being reconciled."""
+        return self.reconcile.is_reconciled(self.resource, self.key)
+
+    async def wanted_owners(self) -> list[Reference]:
+        """Return the owner references that the caller asked for, before stage 3 has checked them.
+
+        Raises:
+            ValueError: An owner reference in the body is incomplete.
+        """
+        if self._wanted_owners is None:
+            if self.subresource:
+                self._wanted_owners = []  # the server ignores owner references in a write to a subresource
+            elif self.owned:
+                self._wanted_owners = [await controller_reference(self.reconcile)]
+            else:
+                self._wanted_owners = [one for one in references_of(self.body) if identity(one)]
+        return self._wanted_owners
+
+    # ------------------------------------------------------------------ planning
+
+    async def detect_noop_early(self) -> KubeObject | None:
+        """Return the object if the write is known to be a no-op before `choose_base`, which may cost a request."""
+        return None
+
+    async def choose_base(self) -> Base | None:
+        """Return the base of the first attempt. After a Retry-After the write starts over, and this is called again."""
+        return self.reconcile.observed.newest(self.resource, self.key)
+
+    def plan(self, attempt: Attempt) -> None:  # noqa: B027 - optional
+        """Adjust the body of an attempt to its base, and decide whether the request carries a precondition."""
+
+    # ------------------------------------------------------------------ stage 2: detect a no-op
+
+    async def detect_noop(self, attempt: Attempt) -> KubeObject | None:  # noqa: ARG002 - for subclasses
+        """Return the result of the call if no request is needed. Use `noop.skip.skip_if` to rely on the cache."""
+        return None
+
+    # ------------------------------------------------------------------ stage 3: check ownership
+
+    async def check_ownership(self, attempt: Attempt) -> None:  # noqa: B027 - optional
+        """Raise if the base belongs to someone else and must be left alone."""
+
+    def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
+        """Return whether sending the wanted owner references would remove one that the base has."""
+        present = references_of(attempt.base) if isinstance(attempt.base, KubeObject) else []
+        return not {*map(identity, present)} <= {*map(identity, wanted)}
+
+    # ------------------------------------------------------------------ stage 4: send
+
+    async def prepare(self, attempt: Attempt) -> None:  # noqa: B027 - optional
+        """Make any change on the server that must precede the request. `undo` reverts it if the call fails."""
+
+    @abstractmethod
+    async def request(self, attempt: Attempt) -> Request:
+        """Return the HTTP request for an attempt."""
+
+    async def send(self, request: Request) -> KubeObject | None:
+        """Send the request and return the object in the response, or None if nothing was written."""
+        return await self.reconcile.write(self.resource, self.key, request)
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:  # noqa: ARG002 - for subclasses
+        """Return the base for another attempt after an error in stages 2 to 4, or raise to fail the call."""
+        raise error
+
+    async def undo(self) -> None:  # noqa: B027 - optional
+        """Clean up after the call has failed for good, including by a timeout."""
+
+    # ------------------------------------------------------------------ stage 5: record
+
+    @property
+    def write_id(self) -> WriteId:
+        """The key under which the history stores this write, and under which the next reconcile looks for it."""
+        return self.resource, self.key, self.digest
+
+    def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:  # noqa: ARG002 - for subclasses
+        """Return what the next reconcile should know about this write."""
+        return WriteRecord(self.digest, response.uid)
+
+    def loop_evidence(self, attempt: Attempt, response: KubeObject) -> LoopEvidence | None:
+        """Return what this write has changed, so that the warning about a hot loop can name it."""
+        if attempt.before is None:
+            return None
+        return FieldChanges(self.resource, attempt.body, attempt.before, response)
+
+    async def find_fights(
+        self,
+        attempt: Attempt,
+        response: KubeObject,
+        earlier: WriteRecord,  # noqa: ARG002 - for subclasses
+    ) -> list[WriteFight]:
+        """Describe what was undone since the previous reconcile made the same write, which `earlier` records."""
+        if attempt.before is None:
+            return []
+        return WriteFight.field_reverted(self.resource, attempt.body, attempt.before, response)
+
+    def needs_another_request(self, response: KubeObject) -> bool:  # noqa: ARG002 - for subclasses
+        """Return whether the stages must run again, with the response as their base."""
+        return False

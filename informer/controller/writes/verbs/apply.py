@@ -1,0 +1,349 @@
+"""`Context.apply`: server-side apply of one object, with optimistic concurrency.
+
+1. Skip the request if the cached object shows that it would be a no-op (`_skip`).
+2. Choose the base that the ownership checks are made against (`choose_base`). It is usually the cached object.
+3. Check that the object is ours to write (`check_ownership`). The pipeline checks that its owners are alive.
+4. Take over the fields of `take_fields_of` (`prepare`), and send the apply with the base's resourceVersion as a
+   precondition. On 409 Conflict, fetch the object (`recover`) and go back to step 1 with that base.
+5. Record the write (`history_record`), so that the next reconcile can skip it or detect a fight (`find_fights`).
+
+A stale base is therefore harmless: the API server rejects the write, and the checks are repeated on the live object.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from informer.controller.failures import DeletedError, replaced
+from informer.controller.writes import managed_fields
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.migration.field_migration import FieldMigration
+from informer.controller.writes.migration.removed_versions import repair_removed_version
+from informer.controller.writes.noop import server_side_apply
+from informer.controller.writes.noop.skip import skip_if
+from informer.controller.writes.ownership import adoption
+from informer.controller.writes.ownership.owner_references import Reference, references_of
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.record.fights import WriteFight
+from informer.controller.writes.record.history import WriteId, WriteRecord
+from informer.controller.writes.send.block_owner_deletion import BlockOwnerDeletion
+from informer.controller.writes.send.request import Request
+from informer.controller.writes.verb import Attempt, Verb
+from informer.controller.writes.verbs.apply_errors import explain_rejection
+from informer.controller.writes.verbs.apply_request import applied_body, apply_request
+from informer.controller.writes.verbs.apply_spec import ApplySpec, OwnershipMode
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject
+
+_ATTEMPTS_WITH_PRECONDITION = 5
+"""If the object changes before each of these attempts, the apply drops its resourceVersion precondition.
+
+It then relies on the read just before it, and on live reads of the owners.
+"""
+
+
+class Apply(Verb):
+    """One call of `Context.apply`. Its base is never a quarantined object, so `attempt.before` is always the base."""
+
+    def __init__(self, reconcile: ReconcileWriter, spec: ApplySpec) -> None:
+        owned = spec.mode is OwnershipMode.CONTROLLER
+        super().__init__(reconcile, spec.resource, spec.key, spec.body, digest=spec.digest, owned=owned)
+        self._spec = spec
+        self._migration = FieldMigration(reconcile, spec.resource, spec.key, spec.manager, spec.take_from)
+        # The uid of the object that the call is meant for, once known. A recreated object of that name is a conflict.
+        self._uid = reconcile.uid if self.targets_reconciled_object else ""
+        self._adopts_implicitly = False
+
+    @property
+    def write_id(self) -> WriteId:
+        """An apply replaces the previous apply of the same field manager, whatever its body was."""
+        return self.resource, self.key, self._spec.manager
+
+    @property
+    def _is_shared(self) -> bool:
+        return self._spec.manager != self.reconcile.writer.name
+
+    def _last_record(self) -> WriteRecord | None:
+        return self.reconcile.history.last(self.write_id)
+
+    async def _read(self) -> KubeObject | None:
+        return await self.reconcile.read(self.resource, self.key, by_patch=True)
+
+    # ------------------------------------------------------------------ planning
+
+    async def choose_base(self) -> KubeObject | None:
+        """Return the state to check ownership against, or None if the object is assumed not to exist.
+
+        A live read costs a request, so it is made only where a wrong assumption would not end in a 409.
+        """
+        spec = self._spec
+        self._adopts_implicitly = False
+        cached = self.reconcile.observed.newest(self.resource, self.key)
+        if cached and not self._uid:
+            self._uid = cached.uid
+
+        must_not_create = spec.mode is OwnershipMode.RELEASE or self.targets_reconciled_object
+        if cached is None and must_not_create:
+            return await self._read()
+        if self._only_a_read_can_prove_noop(cached):
+            live = await self._read_if_permitted()
+            if live:
+                return live
+
+        if not spec.depends_on_base:
+            return cached
+        if spec.preconditions:
+            return await self._read()  # the caller's uid and resourceVersion replace ours in the request
+        last = self._last_record()
+        if cached is None:
+            return last.uncached if last else None
+        if last is None and self.reconcile.observed.current(self.resource, self.key) is None:
+            return await self._read()  # an ownership error is raised locally, so no 409 would correct a stale base
+        if self._checks_need_managed_fields(cached) and not managed_fields.entries(cached):
+            return await self._read()  # the informer may have stripped them
+        return cached
+
+    def _only_a_read_can_prove_noop(self, cached: KubeObject | None) -> bool:
+        """Return whether this repeats our last apply, while the informer keeps too little to show that it is a no-op.
+
+        Sending the apply again would cost the same as a read. But a mutating webhook may change the object on every
+        write, which would trigger another reconcile, and so on without end.
+        """
+        last = self._last_record()
+        if last is None or last.digest != self.digest or last.fingerprint is None:
+            return False
+        if cached and managed_fields.entries(cached) and not managed_fields.is_partial(cached):
+            return False
+        if last.uncached is None:
+            return True
+        # If no informer can see the object, a webhook's change triggers nothing.
+        informers = self.reconcile.writer.informers_of(self.resource)
+        return any(informer.selects(last.uncached) is not False for informer in informers)
+
+    async def _read_if_permitted(self) -> KubeObject | None:
+        """Read the object without a dry-run patch, whose response a mutating webhook would also change."""
+        try:
+            return await self.reconcile.read(self.resource, self.key)
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            return None
+
+    def _checks_need_managed_fields(self, obj: KubeObject) -> bool:
+        """Return False if the object's only owner is its controller, because that reference then decides ownership."""
+        if self._spec.take_from:
+            return True
+        return [one.controller for one in obj.metadata.owner_references] != [True]
+
+    def plan(self, attempt: Attempt) -> None:
+        """Decide whether the request must carry the resourceVersion of its base."""
+        if not self._spec.depends_on_base:
+            attempt.has_precondition = False
+        elif attempt.base is None:
+            attempt.has_precondition = True  # create only: do not overwrite an object that has appeared meanwhile
+        elif self.reconcile.finalizing:
+            attempt.has_precondition = True  # the owner is terminating, so a live read of it would drop its reference
+        else:
+            attempt.has_precondition = attempt.retries < _ATTEMPTS_WITH_PRECONDITION
+
+    # ------------------------------------------------------------------ stage 2: detect a no-op
+
+    async def detect_noop_early(self) -> KubeObject | None:
+        """Return the cached object if the apply would leave it unchanged."""
+        return await self._skip()
+
+    async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
+        """Return the result if the base needs no write. Raise if the object that the call is meant for is gone."""
+        if attempt.base:
+            if self._is_recreated(attempt.base.uid):
+                raise replaced(f"{self.resource} {self.key}")
+            return await self._skip()
+        if self.targets_reconciled_object:
+            raise DeletedError(f"{self.resource} {self.key} not found", status=404, reason="NotFound")
+        if self._spec.mode is OwnershipMode.RELEASE:
+            return KubeObject.parse(canonical_json(self.body))  # there is no object, and so no field to give up
+        return None
+
+    async def _skip(self) -> KubeObject | None:
+        last = self._last_record()
+        current = skip_if(self, "apply", partial(self._is_noop, last, await self.wanted_owners()))
+        if current is None:
+            return None
+        if last is None or last.version != current.resource_version:
+            self._remember_noop(last, current)
+        return await self._with_type_meta(current)
+
+    def _is_noop(self, last: WriteRecord | None, owners: list[Reference], current: KubeObject) -> bool:
+        """Return whether the apply would change neither a value nor a field's manager. False if in doubt."""
+        spec = self._spec
+        same = self._if_same_apply(last, current)
+        if self._is_recreated(current.uid):
+            return False
+        left_to_take = self._migration.digest(current)
+        if left_to_take and (same is None or left_to_take != same.not_taken):
+            return False  # take_fields_of has work to do that it has not tried yet
+
+        # There are three proofs, the cheapest first. 1: Nobody has written the object since our last apply.
+        if same and same.version == current.resource_version:
+            return True
+        if managed_fields.is_partial(current):
+            return False  # a metadata-only cache has no values to compare
+        # 2: Our fields still have the values that the server returned for our last apply.
+        if same and server_side_apply.is_unchanged(current, spec.manager, same.fingerprint):
+            return True
+        # 3: We own exactly the fields in the body, and they have the body's values.
+        if self.owned:
+            owners = BlockOwnerDeletion(self.reconcile, self.resource, current).add_to(owners)
+        body = applied_body(self.reconcile, spec, current, owners)
+        return server_side_apply.matches_body(current, spec.manager, self.resource.api_version, body)
+
+    def _is_recreated(self, uid: str) -> bool:
+        return self._uid not in {"", uid}
+
+    def _if_same_apply(self, last: WriteRecord | None, obj: KubeObject) -> WriteRecord | None:
+        """Return the record of our last apply if that sent the same body to the same object."""
+        if last and last.digest == self.digest and last.uid == obj.uid:
+            return last
+        return None
+
+    def _remember_noop(self, last: WriteRecord | None, current: KubeObject) -> None:
+        """Let the next reconcile skip the apply by comparing only the resourceVersion."""
+        history = self.reconcile.history
+        record = self._if_same_apply(last, current) or WriteRecord(self.digest, current.uid)
+        history.confirm(self.write_id, record, current.resource_version)
+        if references_of(self.body):
+            history.add_owners(current)
+
+    async def _with_type_meta(self, obj: KubeObject) -> KubeObject:
+        """Add `apiVersion` and `kind`, which the LIST items of built-in kinds lack (kubernetes#3030).
+
+        The response to an apply has them, and callers build owner references from the result.
+        """
+        if obj.get("kind"):
+            return obj
+        type_meta = {
+            "apiVersion": self.resource.api_version,
+            "kind": await self.reconcile.writer.kind_of(self.resource),
+        }
+        return KubeObject.parse(canonical_json(obj.to_dict() | type_meta))
+
+    # ------------------------------------------------------------------ stage 3: check ownership
+
+    async def check_ownership(self, attempt: Attempt) -> None:
+        """Raise if the object must be left alone, and note whether it is adopted without an explicit `adopt=True`."""
+        spec = self._spec
+        base = attempt.before
+        if base is None or not spec.depends_on_base:
+            self._adopts_implicitly = False
+            return
+        last = self._last_record()
+        adopts = await adoption.needs_adoption(
+            self.reconcile,
+            self.resource,
+            base,
+            await self.wanted_owners(),
+            adopt=spec.adopt,
+            shared=self._is_shared,
+            takes_fields=self._migration.has_fields_to_take(base),
+            written_before=last is not None and last.uid == base.uid,
+        )
+        if adopts and spec.mode.claims_object and spec.adopt is None:
+            self._adopts_implicitly = True
+        elif not spec.take_from:
+            # With take_fields_of, an earlier verdict stands instead. The fields that the previous attempt took over
+            # now make the object look as if we had created it.
+            self._adopts_implicitly = False
+
+    def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
+        """Count only the references that our field manager owns or takes over, since an apply leaves the others alone.
+
+        An apply that removes our last reference leaves the object to those other owners, even if they were just deleted.
+        """
+        if attempt.before is None:
+            return False
+        ours = managed_fields.owner_uids(attempt.before, {self._spec.manager, *self._spec.take_from})
+        return bool(ours - {one["uid"] for one in wanted})
+
+    # ------------------------------------------------------------------ stage 4: send
+
+    async def prepare(self, attempt: Attempt) -> None:
+        """Take over the fields of `take_fields_of`. That changes the resourceVersion, so the result is the new base."""
+        if attempt.before:
+            attempt.base = await self._migration.take(attempt.before)
+
+    async def request(self, attempt: Attempt) -> Request:
+        """Return the server-side apply."""
+        return await apply_request(self.reconcile, self._spec, attempt)
+
+    async def send(self, request: Request) -> KubeObject:
+        """Send the apply, complete this round of the field migration, and report an implicit adoption."""
+        response = await self.reconcile.write(self.resource, self.key, request)
+        response = await self._migration.finish_round(response)
+        if self._adopts_implicitly:
+            adoption.report_adoption(self.reconcile, self.resource, self.key)
+            self._adopts_implicitly = False
+        return response
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> KubeObject | None:
+        """Return the live object after a conflict or after repairing its `managedFields`. Raise any other error."""
+        if not attempt.reached_send:
+            raise error
+        was_create_only = attempt.before is None and attempt.has_precondition
+        if error.status == 422 and error.causes and not was_create_only:
+            raise await explain_rejection(self.reconcile, self._spec, error) from None
+        repaired = await repair_removed_version(self.reconcile, self.resource, self.key, error)
+        if repaired:
+            return repaired
+
+        if error.status != 409 or error.retry_after:
+            raise error
+        if "resourceVersion" in self._spec.preconditions:
+            raise error  # the caller's own precondition has failed, and it would fail again
+        live = await self._read()
+        if _version_of(live) == _version_of(attempt.before):
+            raise error  # the base was not stale, so the conflict has another cause, such as a ResourceQuota update
+        return live
+
+    async def undo(self) -> None:
+        """Give back the fields that were taken over for this apply."""
+        await self._migration.give_back()
+
+    # ------------------------------------------------------------------ stage 5: record
+
+    def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:  # noqa: ARG002 - of the interface
+        """Return what `_is_noop` and `choose_base` need in the next reconcile."""
+        is_cached = any(informer.selects(response) for informer in self.reconcile.writer.informers_of(self.resource))
+        migration_has_ended = not self._migration.has_another_round(response)
+        return WriteRecord(
+            self.digest,
+            response.uid,
+            response.resource_version,
+            fingerprint=server_side_apply.fingerprint(response, self._spec.manager),
+            uncached=None if is_cached else KubeObject.parse(canonical_json({"metadata": response["metadata"]})),
+            not_taken=self._migration.digest(response) if migration_has_ended else 0,
+        )
+
+    async def find_fights(self, attempt: Attempt, response: KubeObject, earlier: WriteRecord) -> list[WriteFight]:
+        """Describe a deletion, a reverted field, or fields of `take_fields_of` that have come back."""
+        if earlier.uid != response.uid:
+            return [WriteFight.deleted_again(self.resource, self.key)]
+        before = attempt.before
+        if before is None:
+            return []
+        # Include the owner references, because another program may keep removing them.
+        body = {**self.body, "metadata": {**self.body["metadata"], "ownerReferences": await self.wanted_owners()}}
+        applied_by = "" if self._is_shared else self._spec.manager
+        fights = WriteFight.field_reverted(self.resource, body, before, response, applied_by)
+        if self._migration.has_fields_to_take(before):
+            managers = sorted(self._spec.take_from.intersection(managed_fields.managers_of(before, ())))
+            fights.append(WriteFight.taken_again(self.resource, self.key, managers))
+        return fights
+
+    def needs_another_request(self, response: KubeObject) -> bool:
+        """Return whether fields in another API version are still to be taken over, which needs one more apply."""
+        return self._migration.has_another_round(response)
+
+
+def _version_of(obj: KubeObject | None) -> str | None:
+    return obj.resource_version if obj else None

@@ -1,0 +1,69 @@
+"""Build the body and the request of a server-side apply, for one state of its object."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from informer.controller.writes.ownership.adoption import MARKER_ANNOTATION, creator_name
+from informer.controller.writes.ownership.owner_references import Reference, controller_of, references_of
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.send.request import Request
+from informer.controller.writes.verb import Attempt, Base
+from informer.controller.writes.verbs.apply_spec import ApplySpec, OwnershipMode
+
+_CREATE_ONLY = "1"
+"""A resourceVersion that no object has. The server ignores it when an apply creates the object, and otherwise sends 409."""
+
+
+def applied_body(
+    reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None, owners: list[Reference]
+) -> dict[str, Any]:
+    """Return all fields that an apply sets, with `owners` in place of the owner references in the caller's body."""
+    metadata = dict(spec.body["metadata"])
+    if owners:
+        metadata["ownerReferences"] = owners
+    elif metadata.get("ownerReferences"):
+        del metadata["ownerReferences"]
+    if _needs_marker(reconcile, spec, base):
+        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name}
+    return {**spec.body, "metadata": metadata}
+
+
+async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: Attempt) -> Request:
+    """Return the request for an attempt: the applied body with its type and its preconditions."""
+    base = attempt.base
+    body = applied_body(reconcile, spec, base, attempt.owners)
+    metadata = body["metadata"]
+    if base:
+        metadata["uid"] = base.uid
+    if attempt.has_precondition:
+        metadata["resourceVersion"] = base.resource_version if base else _CREATE_ONLY
+    metadata |= spec.preconditions
+    type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
+    # Forcing takes fields from their managers. With adopt=False, that is allowed only in an object that we have checked.
+    force = base is not None or spec.adopt is not False
+    return Request.apply(type_meta | body, spec.manager, force=force)
+
+
+def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
+    """Return whether only the marker annotation would show that the object is ours after a person edits its content.
+
+    If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply with
+    `adopt=False` would then reject the operator's own object.
+    """
+    if spec.adopt is not False:
+        return False
+    if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
+        return False  # the controller reference identifies the object, or it does not matter whose it is
+    metadata = spec.body["metadata"]
+    if metadata.get("labels") or metadata.get("annotations"):
+        return False  # these survive an edit of the content just as the marker would
+    if reconcile.is_reconciled(spec.resource, spec.key):
+        return False
+    if spec.manager == creator_name(reconcile):
+        return False  # get_or_create accepts an existing object whoever created it
+    if spec.manager == reconcile.writer.name:
+        controller = controller_of(references_of(spec.body))
+        return controller is None or controller["uid"] != reconcile.uid
+    # A shared apply adds the marker to an object that it creates, and becomes a co-owner of an existing marker.
+    return base is None or MARKER_ANNOTATION in base.metadata.annotations

@@ -1,0 +1,138 @@
+"""Validate the arguments of an apply, and derive its field manager and ownership mode from them."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Iterable, Mapping
+from enum import Enum, auto
+from typing import Any, Self
+
+from attrs import frozen
+
+from informer.controller.names import name_set
+from informer.controller.writes.encode.body import encode_object, locate
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.encode.json_values import Body
+from informer.controller.writes.managed_fields import manager_name
+from informer.controller.writes.ownership.owner_references import references_of, should_be_owned
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.core.resource import Resource
+
+
+class OwnershipMode(Enum):
+    """What an apply claims: the whole object, or only some of its fields."""
+
+    CONTROLLER = auto()
+    """The reconciled object becomes the controller of the object."""
+    GIVEN_OWNERS = auto()
+    """The object gets the owner references in the body."""
+    UNOWNED = auto()
+    """The object gets no owner reference, but it must be one that the operator created."""
+    FIELDS_ONLY = auto()
+    """The apply claims only the fields in the body. The object may belong to anyone."""
+    RELEASE = auto()
+    """The apply gives up all fields that were applied with `shared=True`. It must not create the object."""
+
+    @property
+    def claims_object(self) -> bool:
+        """Whether the apply must check whom an existing object belongs to."""
+        return self not in {OwnershipMode.FIELDS_ONLY, OwnershipMode.RELEASE}
+
+
+@frozen
+class ApplySpec:
+    """The validated arguments of one apply.
+
+    Attributes:
+        resource: The resource of the object.
+        key: The key of the object.
+        body: The encoded body, with the namespace filled in and a Secret's `stringData` moved into `data`.
+        mode: What the apply claims.
+        adopt: Whether to adopt an object that the operator did not create. None if the caller did not say.
+        manager: The field manager.
+        take_from: The field managers that were named in `take_fields_of`.
+        preconditions: The uid and resourceVersion that the caller put into the body, if any.
+        digest: A hash of the arguments that affect the result.
+    """
+
+    resource: Resource
+    key: str
+    body: Mapping[str, Any]
+    mode: OwnershipMode
+    adopt: bool | None
+    manager: str
+    take_from: frozenset[str]
+    preconditions: Mapping[str, Any]
+    digest: int
+
+    @classmethod
+    def of(
+        cls,
+        reconcile: ReconcileWriter,
+        resource: Resource,
+        given: Body,
+        *,
+        owned: bool = True,
+        adopt: bool | None = None,
+        shared: bool = False,
+        take_fields_of: Iterable[str] = (),
+    ) -> Self:
+        """Encode the body and validate the other arguments of `Context.apply`."""
+        take_from = name_set("take_fields_of", take_fields_of) if take_fields_of else frozenset()
+        if shared and take_from:
+            raise ValueError(
+                "take_fields_of in a share would remove the other objects' shares. Once all are applied,"
+                " pass it to an apply with owned=False and nothing but the name"
+            )
+        body = encode_object(reconcile, resource, given)
+        metadata = body.get("metadata") or {}
+        _require_name(resource, metadata)
+        key = locate(reconcile, resource, metadata)
+        if (resource.group, resource.plural) == ("", "secrets"):
+            _move_string_data(body)
+
+        if owned and not shared and should_be_owned(reconcile, resource, key, metadata):
+            mode = OwnershipMode.CONTROLLER
+        else:
+            mode = _mode_without_controller(body, adopt=adopt, shared=shared)
+        manager = _shared_manager(reconcile) if shared else reconcile.writer.name
+        preconditions = {name: metadata[name] for name in ("uid", "resourceVersion") if metadata.get(name)}
+        digest = hash((canonical_json(body), mode is OwnershipMode.CONTROLLER, take_from))
+        return cls(resource, key, body, mode, adopt, manager, take_from, preconditions, digest)
+
+    @property
+    def depends_on_base(self) -> bool:
+        """Whether the apply is checked against the object's owners or field managers, and so needs a precondition."""
+        return self.mode.claims_object or bool(self.take_from)
+
+
+def _require_name(resource: Resource, metadata: Mapping[str, Any]) -> None:
+    if not metadata.get("name"):
+        raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
+
+
+def _mode_without_controller(body: Mapping[str, Any], *, adopt: bool | None, shared: bool) -> OwnershipMode:
+    if references_of(body):
+        return OwnershipMode.GIVEN_OWNERS
+    if _has_only_a_name(body):
+        return OwnershipMode.RELEASE if shared else OwnershipMode.FIELDS_ONLY
+    return OwnershipMode.UNOWNED if adopt is False else OwnershipMode.FIELDS_ONLY
+
+
+def _has_only_a_name(body: Mapping[str, Any]) -> bool:
+    return body.keys() <= {"apiVersion", "kind", "metadata"} and body["metadata"].keys() <= {"name", "namespace"}
+
+
+def _shared_manager(reconcile: ReconcileWriter) -> str:
+    """Return the field manager for `shared=True`. Clusters have these names stored, so the format must never change."""
+    if reconcile.reconciled:
+        return manager_name(reconcile.writer.name, reconcile.controller, reconcile.key)
+    return manager_name(reconcile.writer.name, reconcile.controller)
+
+
+def _move_string_data(secret: dict[str, Any]) -> None:
+    """Move a Secret's `stringData` into `data`. The server would do the same, but would record no owner for the keys."""
+    for name, text in (secret.pop("stringData", None) or {}).items():
+        if not isinstance(text, str | None):
+            raise TypeError(f"stringData[{name!r}] of a Secret must be a string, not {type(text).__name__}")
+        secret["data"] = {**(secret.get("data") or {}), name: b64encode((text or "").encode()).decode()}

@@ -1,0 +1,296 @@
+"""JSON merge patches. `MergePatch` has what all of them share, and a subclass says what is patched.
+
+1. Choose a base (`choose_base`). From then on the call is meant for that uid, and never patches a recreated object.
+2. Skip the request if the patch would change neither the base nor the newest known state (`detect_noop`).
+3. Send the patch with the uid as a precondition. If it was computed from the base, send the resourceVersion as well.
+4. On 409 Conflict, a patch with `retries_conflicts` fetches the object and is computed again (`recover`).
+
+The patches of the status subresource are in `status.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from informer.controller.failures import DeletedError, replaced
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.managed_fields import is_partial
+from informer.controller.writes.noop import merge_patch
+from informer.controller.writes.noop.skip import skip_if
+from informer.controller.writes.ownership.check import check_owner_references
+from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
+from informer.controller.writes.record.history import WriteRecord
+from informer.controller.writes.send.request import Request, patch_verb
+from informer.controller.writes.verb import Attempt, Base, Verb
+from informer.core.errors import ApiError, is_gone
+from informer.core.objects import KubeObject
+from informer.core.resource import Resource
+
+_PAUSE_SECONDS = 0.002
+"""Each consecutive conflict adds this much to the pause before the next attempt."""
+_ATTEMPTS_WITH_PRECONDITION = 30
+"""If the object changes before each of these attempts, the patch drops its resourceVersion precondition.
+
+It then relies on the read just before it. Without this limit, four writers in tight loops starved a patch for 9 s.
+"""
+_GROUPS_WITH_PLAIN_SCALE = {"", "apps"}
+"""The API groups whose kinds keep their scale in `spec.replicas`. A CRD may map the scale subresource to any field."""
+
+
+class MergePatch(Verb):
+    """One call that sends a JSON merge patch.
+
+    Attributes:
+        retries_conflicts: The patch carries a resourceVersion precondition and is retried after a conflict.
+    """
+
+    retries_conflicts = False
+
+    def __init__(
+        self, reconcile: ReconcileWriter, resource: Resource, key: str, patch: Mapping[str, Any], *, digest: int
+    ) -> None:
+        super().__init__(reconcile, resource, key, patch, digest=digest)
+        # The uid of the object that the call is meant for, once known.
+        self._uid = reconcile.uid if self.targets_reconciled_object else ""
+        # Stage 2 finds these for the running attempt, and stage 5 uses them again.
+        self._last_record: WriteRecord | None = None
+        self._comparable: KubeObject | None = None
+
+    # ------------------------------------------------------------------ planning
+
+    async def choose_base(self) -> Base | None:
+        """Return the best known state of the object. The reconciled object always has one, though it may be stale."""
+        current = self.reconcile.observed.current(self.resource, self.key)
+        if current and not self._is_recreated(current.uid):
+            self._uid = current.uid
+            return current
+        return self._last_seen() if self.targets_reconciled_object else None
+
+    def plan(self, attempt: Attempt) -> None:
+        """Add a precondition to a patch that is retried after a conflict."""
+        attempt.has_precondition = self.retries_conflicts and attempt.retries < _ATTEMPTS_WITH_PRECONDITION
+
+    def _is_recreated(self, uid: str) -> bool:
+        return self._uid not in {"", uid}
+
+    def _last_seen(self) -> Base:
+        state = self.reconcile.observed.last_seen(self.resource, self.key)
+        assert state, "only called for the reconciled object"
+        return state
+
+    async def _read(self, *, by_patch: bool = False) -> KubeObject:
+        """Fetch the live object, and raise if it was deleted or recreated."""
+        live = await self.reconcile.read(self.resource, self.key, by_patch=by_patch)
+        if live is None:
+            error_type = DeletedError if self.targets_reconciled_object else ApiError
+            raise error_type(f"{self.resource} {self.key} not found", status=404, reason="NotFound")
+        if self._is_recreated(live.uid):
+            raise replaced(self.key)
+        self._uid = live.uid
+        return live
+
+    # ------------------------------------------------------------------ stage 2: detect a no-op
+
+    async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
+        """Return the current object if the patch would change neither it nor the base."""
+        # Stage 3 may drop an owner reference from the patch, and we must compare the patch that would really be sent.
+        await check_owner_references(self, attempt)
+        self._last_record = self.reconcile.history.last(self.write_id)
+        base = self._comparable = await self._comparable_base(attempt)
+        if base is None:
+            return None
+        attempt.before = base
+
+        def is_noop(current: KubeObject) -> bool:
+            # The cache may have moved on since the patch was planned, so both states must agree.
+            return self._is_noop(base, attempt.body) and (current is base or self._is_noop(current, attempt.body))
+
+        return skip_if(self, patch_verb(self.subresource), is_noop)
+
+    async def _comparable_base(self, attempt: Attempt) -> KubeObject | None:
+        """Return the base in a form that shows the patched fields, or None if there is no such form."""
+        if attempt.base is None:
+            return None
+        if _shows_patched_fields(attempt.base, attempt.body):
+            return attempt.before
+        if self._last_record is None:
+            return None
+        # The cache has only metadata, and we have sent this patch before. A mutating webhook may change the object on
+        # every write, so sending the patch again could trigger another reconcile, and so on without end.
+        live = await self.reconcile.read(self.resource, self.key)
+        return live if live and live.uid == attempt.base.uid else None
+
+    def _is_noop(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
+        if state.uid != self._uid or not _shows_patched_fields(state, patch):
+            return False
+        return merge_patch.is_noop(state.to_dict(), patch) or self._was_futile(state, patch)
+
+    def _was_futile(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
+        """Return whether this patch has recently failed to change these same values (see `history_record`).
+
+        After a minute the patch is tried again, because the CRD may have gained the field in the meantime.
+        """
+        last = self._last_record
+        if last is None or last.futile_on is None or not last.is_recent:
+            return False
+        return last.futile_on == _targeted_values(state, patch)
+
+    # ------------------------------------------------------------------ stage 4: send
+
+    async def request(self, attempt: Attempt) -> Request:
+        """Return the merge patch with its preconditions."""
+        metadata = dict(attempt.body.get("metadata") or {})
+        if self._uid:
+            metadata["uid"] = self._uid
+        if attempt.has_precondition:
+            assert attempt.base
+            metadata["resourceVersion"] = attempt.base.resource_version
+        return Request.merge_patch({**attempt.body, "metadata": metadata}, self.subresource)
+
+    async def send(self, request: Request) -> KubeObject | None:
+        """Send the patch. If the reconciled object is gone, raise DeletedError, which is not logged as an error."""
+        try:
+            return await super().send(request)
+        except ApiError as error:
+            if is_gone(error) and self.targets_reconciled_object:
+                raise DeletedError(error.message, status=404, reason=error.reason) from error
+            raise
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
+        """Return the live object after a conflict, if this patch is one that is retried."""
+        if not self.retries_conflicts or error.status != 409 or error.retry_after:
+            raise error
+        assert attempt.base
+        await asyncio.sleep(attempt.retries * _PAUSE_SECONDS)
+        live = await self._read_after_conflict()
+        if live.resource_version == attempt.base.resource_version:
+            raise error  # the base was not stale, so the conflict has another cause
+        return live
+
+    async def _read_after_conflict(self) -> KubeObject:
+        return await self._read()
+
+    # ------------------------------------------------------------------ stage 5: record
+
+    def history_record(self, attempt: Attempt, response: KubeObject) -> WriteRecord:
+        """Record whether a repeated patch was futile: it changed the resourceVersion but none of the patched fields.
+
+        That happens if the server prunes a patched field while a mutating webhook changes the object on every write.
+        Each such patch would trigger another reconcile, so `_was_futile` suspends it.
+        """
+        before = self._comparable
+        if self._last_record and before and _is_futile(before, response, attempt.body):
+            return WriteRecord(self.digest, response.uid, futile_on=_targeted_values(response, attempt.body))
+        return WriteRecord(self.digest, response.uid)
+
+
+class ObjectPatch(MergePatch):
+    """A patch of the object itself: `Context.patch`, and `Context.patch_object` without a subresource.
+
+    A patch that sets owner references or finalizers affects the garbage collector. It is checked against its base, and
+    therefore carries a precondition.
+    """
+
+    def __init__(
+        self, reconcile: ReconcileWriter, resource: Resource, key: str, patch: Mapping[str, Any], *, exact: bool = False
+    ) -> None:
+        super().__init__(reconcile, resource, key, patch, digest=hash(canonical_json(patch)))
+        self._exact = exact
+        self._metadata = patch.get("metadata") or {}
+        self._affects_collector = bool(self._metadata.get("ownerReferences")) or "finalizers" in self._metadata
+        callers_precondition = exact or bool(self._metadata.get("resourceVersion"))
+        self.retries_conflicts = self._affects_collector and not callers_precondition
+        self._finalizers_seen_by_caller: Collection[str] = ()
+
+    async def choose_base(self) -> Base | None:
+        """With `exact`, return the state that this reconcile last saw, even if a cache has a newer one."""
+        base = self._last_seen() if self._exact else await super().choose_base()
+        if not self._affects_collector:
+            return base
+        base = base or await self._read(by_patch=True)
+        seen_by_caller = self.reconcile.object if self.targets_reconciled_object else base
+        assert seen_by_caller
+        self._finalizers_seen_by_caller = seen_by_caller.metadata.finalizers
+        if self._metadata.get("ownerReferences"):
+            self.reconcile.history.add_owners(seen_by_caller)
+        return base
+
+    def plan(self, attempt: Attempt) -> None:
+        """Keep a finalizer that `kubectl delete --cascade` has added since the caller built its list of finalizers."""
+        super().plan(attempt)
+        if self._exact:
+            attempt.has_precondition = True
+        if "finalizers" in self._metadata:
+            assert attempt.base
+            given = self._metadata["finalizers"] or ()
+            added = {*attempt.base.metadata.finalizers} - {*self._finalizers_seen_by_caller, *given}
+            cascade_finalizers = added & {ORPHAN, FOREGROUND}
+            if cascade_finalizers:
+                attempt.set_metadata("finalizers", [*given, *cascade_finalizers])
+
+    async def _read_after_conflict(self) -> KubeObject:
+        """Read another object by a dry-run patch, because the operator may have no RBAC verb for it but `patch`."""
+        return await self._read(by_patch=not self.targets_reconciled_object)
+
+
+class FinalizerPatch(MergePatch):
+    """Adds or removes the controller's finalizer on the reconciled object. A conflict fails the reconcile."""
+
+    def __init__(self, reconcile: ReconcileWriter, name: str, formerly: Collection[str], *, present: bool) -> None:
+        assert reconcile.reconciled
+        super().__init__(reconcile, reconcile.reconciled.resource, reconcile.key, {}, digest=hash((name, present)))
+        self._added = [name] if present else []
+        self._removed = {name, *formerly}
+
+    async def choose_base(self) -> Base:
+        """Return the state that this reconcile last saw, on which the controller based its decision."""
+        return self._last_seen()
+
+    def plan(self, attempt: Attempt) -> None:
+        """Remove former names in the same write that adds the new one, so that the object is never unprotected."""
+        assert attempt.base
+        others = [one for one in attempt.base.metadata.finalizers if one not in self._removed]
+        attempt.set_metadata("finalizers", [*others, *self._added])
+        attempt.has_precondition = True  # a merge patch replaces the whole list
+
+
+class ScalePatch(MergePatch):
+    """A patch of the scale subresource."""
+
+    subresource = "scale"
+
+    def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, patch: Mapping[str, Any]) -> None:
+        super().__init__(reconcile, resource, key, patch, digest=hash(("scale", canonical_json(patch))))
+
+    async def _comparable_base(self, attempt: Attempt) -> KubeObject | None:
+        """Compare a Scale with the cached object only if both have the patched field at `spec.replicas`."""
+        comparable = None
+        if self.resource.group in _GROUPS_WITH_PLAIN_SCALE and _sets_only_replicas(attempt.body):
+            comparable = await super()._comparable_base(attempt)
+        attempt.before = comparable  # stage 5 compares the two as well
+        return comparable
+
+
+def _shows_patched_fields(state: Base, patch: Mapping[str, Any]) -> bool:
+    """Return whether a patched field that is missing from a state is also missing on the server."""
+    return patch.keys() <= {"metadata"} or not is_partial(state)
+
+
+def _sets_only_replicas(patch: Mapping[str, Any]) -> bool:
+    return patch.keys() == {"spec"} and isinstance(patch["spec"], dict) and patch["spec"].keys() == {"replicas"}
+
+
+def _targeted_values(obj: KubeObject, patch: Mapping[str, Any]) -> int:
+    """Return a hash of the values that an object has in the patched fields."""
+    fields = {**patch, "data": None} if "stringData" in patch else patch  # a Secret stores `stringData` in `data`
+    return hash(canonical_json(merge_patch.targeted_values(obj.to_dict(), fields)))
+
+
+def _is_futile(before: KubeObject, after: KubeObject, patch: Mapping[str, Any]) -> bool:
+    if before.resource_version == after.resource_version:
+        return False  # the patch caused no watch event, so it cannot cause a loop
+    if _targeted_values(before, patch) != _targeted_values(after, patch):
+        return False
+    return not merge_patch.is_noop(after.to_dict(), patch)

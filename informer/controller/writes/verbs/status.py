@@ -1,0 +1,103 @@
+"""Merge patches of the status subresource.
+
+The server ignores a uid in a write to the status, so only the resourceVersion can keep the patch away from a recreated
+object. A status patch therefore carries that precondition whenever the object is known, and is retried after a conflict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from informer.controller.writes.conditions import Condition, merge_conditions
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.managed_fields import is_partial
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.verb import Attempt, Base
+from informer.controller.writes.verbs.patch import MergePatch
+from informer.core.errors import ApiError, is_gone, not_served
+from informer.core.resource import Resource
+
+
+class PlainStatusPatch(MergePatch):
+    """A status patch that is sent as given, and so needs no read of the object: `patch_object` in its simple form."""
+
+    subresource = "status"
+
+    def __init__(self, reconcile: ReconcileWriter, resource: Resource, key: str, patch: Mapping[str, Any]) -> None:
+        super().__init__(reconcile, resource, key, patch, digest=hash(("status", canonical_json(patch))))
+
+    async def choose_base(self) -> Base | None:
+        """Return the known state. Without one, the patch is sent with no precondition."""
+        base = await super().choose_base()
+        self.retries_conflicts = base is not None
+        return base
+
+
+class StatusPatch(MergePatch):
+    """A status patch that is computed from the stored status, as conditions and `replace=True` require."""
+
+    subresource = "status"
+    retries_conflicts = True
+
+    def __init__(
+        self,
+        reconcile: ReconcileWriter,
+        resource: Resource,
+        key: str,
+        patch: Mapping[str, Any],
+        conditions: Sequence[Condition],
+        *,
+        replace: bool,
+    ) -> None:
+        super().__init__(reconcile, resource, key, patch, digest=0)  # `choose_base` sets the digest
+        self._conditions = conditions
+        self._replace = replace
+        # `observedGeneration` is the generation that the caller has acted on, even if a newer one turns up later.
+        seen = reconcile.object if self.targets_reconciled_object else reconcile.writer.cached(resource, key)
+        self._generation = seen.metadata.generation if seen else None
+
+    async def choose_base(self) -> Base:
+        """Return a state that includes the status, reading the object if no cache has one."""
+        base = await super().choose_base()
+        if base is None or is_partial(base):
+            base = await self._read()
+        if self._generation is None:
+            self._generation = base.metadata.generation
+        self.digest = hash((canonical_json(self.body), self._generation, *self._conditions))
+        return base
+
+    def plan(self, attempt: Attempt) -> None:
+        """Compute the patch from the status of the base."""
+        assert attempt.base
+        super().plan(attempt)
+        stored = attempt.base.to_dict().get("status")
+        if not isinstance(stored, dict):
+            stored = {}
+        status = dict(self.body["status"])
+        if self._replace:
+            status = {name: _replacing(stored.get(name), value) for name, value in status.items()}
+        if self._conditions:
+            present = stored.get("conditions") or []
+            status["conditions"] = merge_conditions(present, self._conditions, self._generation or 0)
+        attempt.body = {**self.body, "status": status}
+        if self._replace or self._conditions:
+            # Such a patch would be wrong for any other stored status, so it keeps its precondition however many
+            # conflicts there were.
+            attempt.has_precondition = True
+
+    async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
+        """Retry a conflict, and explain a 404 for an object that exists."""
+        if not is_gone(error):
+            return await super().recover(attempt, error)
+        # The server sends the same 404 for a missing status subresource as for a missing object.
+        await self._read()  # raises if the object is gone
+        text = f"the CRD of {self.resource} has no `subresources: {{status: {{}}}}`, which a status needs"
+        raise not_served(text, reason=error.reason) from error
+
+
+def _replacing(stored: Any, wanted: Any) -> Any:
+    """Return the merge patch that turns `stored` into exactly `wanted`, by setting the surplus keys to null."""
+    if isinstance(stored, Mapping) and isinstance(wanted, Mapping):
+        return dict.fromkeys(stored) | {name: _replacing(stored.get(name), value) for name, value in wanted.items()}
+    return wanted
