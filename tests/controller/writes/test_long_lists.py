@@ -1,0 +1,59 @@
+"""The work of an apply grows linearly with the length of a list. It is counted in function calls, and not timed."""
+
+from __future__ import annotations
+
+import json
+import sys
+
+import pytest
+
+from informer import KubeObject
+from informer.controller.writes.managed_fields import ListIndex, managers_of
+from informer.controller.writes.migration import transfers
+from informer.controller.writes.noop import server_side_apply
+
+WORK = {
+    "fingerprint": lambda obj, _: server_side_apply.fingerprint(obj, "ours"),
+    "compare": lambda obj, body: server_side_apply.matches_body(obj, "ours", "v1", body),
+    "take": lambda obj, _: transfers.take_same_names(obj, "new", ["ours"], "v2"),
+    "blame": lambda obj, body: managers_of(obj, ("items", len(body["items"]) - 1)),
+}
+
+
+def calls(work, kind: str, length: int) -> int:
+    names = [f"N{number}" for number in range(length)]
+    if kind == "map":
+        items = [{"name": name, "value": "1"} for name in names]
+        fields = {f'k:{{"name":"{name}"}}': {".": {}, "f:name": {}, "f:value": {}} for name in names}
+    else:
+        items, fields = names, {f'v:"{name}"': {} for name in names}
+    entry = {"manager": "ours", "operation": "Apply", "apiVersion": "v1", "fieldsV1": {"f:items": fields}}
+    obj = KubeObject.parse(json.dumps({"metadata": {"name": "a", "managedFields": [entry]}, "items": items}).encode())
+    events = []
+    sys.setprofile(lambda *_: events.append(None))
+    try:
+        result = work(obj, {"metadata": {"name": "a"}, "items": items})
+    finally:
+        sys.setprofile(None)
+    assert result
+    return len(events)
+
+
+@pytest.mark.parametrize("kind", ["map", "set"])
+@pytest.mark.parametrize("work", WORK.values(), ids=WORK)
+def test_linear_cost(work, kind):
+    """When a list has ten times the items, it should take at most eleven times the calls."""
+    assert calls(work, kind, 600) <= 11 * calls(work, kind, 60)
+
+
+def test_which_items_a_step_selects():
+    """When items omit a merge key, repeat one, or are maps in a set, they should be found in the order of the list."""
+    items = [{"port": 2, "protocol": "UDP"}, "text", {"port": 1}, {"port": 1, "protocol": "TCP"}, {"a": [1]}]
+    index, tcp, udp = ListIndex(items), 'k:{"port":1,"protocol":"TCP"}', 'k:{"port":2,"protocol":"UDP"}'
+    assert ListIndex(items[:4]).items_in([tcp, ".", udp]) == [(udp, items[0]), (tcp, items[2]), (tcp, items[3])]
+    assert [index.first(step) for step in (tcp, 'v:{"a":[1]}', 'v:{"a":[2]}', "f:a")] == [
+        items[2],
+        items[4],
+        None,
+        None,
+    ]
