@@ -15,6 +15,7 @@ from informer.controller.writes.reconcile_writer import Reconciled, ReconcileWri
 from informer.controller.writes.verb import Verb
 from informer.controller.writes.verbs.apply import Apply
 from informer.controller.writes.verbs.apply_spec import ApplySpec
+from informer.controller.writes.verbs.create import Create
 from informer.controller.writes.verbs.delete import Delete
 from informer.controller.writes.verbs.get_or_create import GetOrCreate
 from informer.controller.writes.verbs.patch import FinalizerPatch, ObjectPatch, ScalePatch
@@ -264,6 +265,37 @@ class Context:
                 is about to be garbage collected.
         """
         return await _write(GetOrCreate(self._reconcile, resource, body))
+
+    async def create(self, resource: Resource, body: Body, /, *, owned: bool = True) -> KubeObject:
+        """Create a new object, with a fixed name or with a name generated from `metadata.generateName`.
+
+        Unlike `apply`, this is not idempotent: check a lister first to see whether the object is needed. The next
+        reconcile waits until the caches have seen the new object. If consecutive reconciles create the same body, they
+        are slowed down by exponential backoff, so create all missing objects in one reconcile.
+
+        A request can be stored although the call fails, for example by a timeout. If this process then creates an equal
+        body for the same reconciled object, it reuses the generated name and returns the existing object, if there is
+        one. The retry therefore creates no duplicate.
+
+        Args:
+            resource: The resource of the object.
+            body: The object, with `metadata.name` or `metadata.generateName`. The namespace defaults to that of the
+                object being reconciled.
+            owned: Add an owner reference that makes the object being reconciled the controller, so that Kubernetes
+                deletes both together. If the body has `metadata.ownerReferences`, those are used instead.
+
+        Returns:
+            The new object. If a retry finds that the object exists and the operator may not read it, this is the body
+            with the generated name.
+
+        Raises:
+            ApiError: The server rejected the request or did not respond in time. The status is 409 if the name is taken
+                (reason `AlreadyExists`) or if the owner was deleted.
+            NotLeaderError: This process has lost the Lease, or may have lost it.
+            ValueError: The body has neither `name` nor `generateName`, the namespace is missing, or the owner is in
+                another namespace.
+        """
+        return await _write(Create(self._reconcile, resource, body, owned=owned))
 
     async def delete(self, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "") -> None:
         """Delete an object, and let the garbage collector delete its dependents. An object that does not exist is no error.

@@ -70,6 +70,7 @@ class ReconcileWriter:
         reconciled = (self.reconciled.resource, self.reconciled.object) if self.reconciled else None
         self.observed = ObservedState(self.writer, reconciled)
         self.calls = Calls(self.observed, self.history)
+        self.history.confirm_creates(self.writer.cached)
 
     # ------------------------------------------------------------------ the object being reconciled
 

@@ -1,7 +1,7 @@
 """Decide whether an existing object is the operator's to write, or would have to be adopted first.
 
 An object is the operator's own if the reconciled object is its controller. An object without a controller is the
-operator's own if one of the operator's field managers has applied fields in it. An object of another controller is never
+operator's own if one of the operator's field managers has created it or applied fields in it. An object of another controller is never
 adopted.
 """
 
@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Sequence
 
 from informer.controller.failures import RetryError
-from informer.controller.writes.managed_fields import applied_fields, manager_name
+from informer.controller.writes.managed_fields import applied_fields, entries, manager_name
 from informer.controller.writes.ownership.owner_references import (
     Reference,
     controller_of,
@@ -115,14 +115,17 @@ async def needs_adoption(
 
 
 def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool) -> bool:
-    """Return whether one of the operator's field managers has applied fields in an object.
+    """Return whether one of the operator's field managers has created an object or applied fields in it.
 
     Fields that were applied with `shared=True` count only for another shared apply. Contributing to an object does not
     entitle the operator to the whole object.
     """
     operator = reconcile.writer.name
     managers = applied_fields(obj).keys()
-    if operator in managers or creator_name(reconcile) in managers:
+    if operator in managers:
+        return True
+    creator = creator_name(reconcile)
+    if any(entry.get("manager") == creator for entry in entries(obj)):
         return True
     return shared and any(manager.startswith(f"{operator}/") for manager in managers)
 

@@ -35,6 +35,14 @@ class WriteFight:
         return cls(f"{resource} {key} is deleted each time; the audit log says by whom. {hint}")
 
     @classmethod
+    def generated_again(cls, resource: Resource, key_pattern: str) -> Self:
+        """Describe consecutive reconciles that each create an object from the same body with `generateName`."""
+        return cls(
+            f"each reconcile creates another {resource} {key_pattern} from the same body. Either something deletes"
+            " these objects, or the reconcile function does not check a lister for those that exist already"
+        )
+
+    @classmethod
     def created_again(cls, resource: Resource, key: str, found: KubeObject | None) -> Self:
         """Describe an object that someone recreated, so that we had to delete it again."""
         managers = managers_of(found, ()) if found else []

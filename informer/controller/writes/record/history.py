@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Callable
 from typing import Any, TypeAlias
 
 import msgspec
@@ -29,6 +30,7 @@ FIGHT_SECONDS = 60.0
 """A write that must be repeated within this time is part of a fight. It is also the longest backoff in a fight."""
 _WARN_AT_REPEATS = 5
 _MAX_OWNERS = 1000
+_MAX_UNCONFIRMED_CREATES = 1000
 
 WriteId: TypeAlias = tuple[Resource, str, str | int | None]
 """Identifies a write across reconciles: the resource, the key, and a part that separates writes to the same object.
@@ -93,6 +95,7 @@ class History:
     _owners: dict[tuple[str, str], None] = Factory(dict)  # an ordered set of (object's uid, owner's uid)
     _earlier: dict[WriteId, WriteRecord] = Factory(dict)  # from the last reconcile that sent a write
     _current: dict[WriteId, WriteRecord] = Factory(dict)  # written or looked up by the running reconcile
+    _unconfirmed_creates: list[tuple[Resource, str, int]] = Factory(list)  # resource, generated key, digest
     _has_written: bool = False
     _repeats: int = 0  # reconciles in the current fight
     _backoff_until: float = -math.inf
@@ -103,7 +106,9 @@ class History:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to remember, so that the runner can discard this history."""
-        return not (self._earlier or self._owners or self.races or self._retry_after_until > _now())
+        if self._earlier or self._owners or self._unconfirmed_creates:
+            return False
+        return not self.races and self._retry_after_until <= _now()
 
     # ------------------------------------------------------------------ writes
 
@@ -129,6 +134,28 @@ class History:
         self._current[write_id] = msgspec.structs.replace(record, version=version)
         if not self._has_written:
             self._earlier[write_id] = self._current[write_id]
+
+    # ------------------------------------------------------------------ creates whose outcome is unknown
+
+    def add_unconfirmed_create(self, resource: Resource, key: str, digest: int) -> None:
+        """Remember a generated name that the server may or may not have created. See `verbs/create.py`."""
+        self._unconfirmed_creates.append((resource, key, digest))
+        del self._unconfirmed_creates[:-_MAX_UNCONFIRMED_CREATES]
+
+    def pop_unconfirmed_create(self, resource: Resource, digest: int) -> str | None:
+        """Remove and return the key of an unconfirmed create of the same body, if there is one."""
+        for index, (created, key, created_digest) in enumerate(self._unconfirmed_creates):
+            if (created, created_digest) == (resource, digest):
+                del self._unconfirmed_creates[index]
+                return key
+        return None
+
+    def confirm_creates(self, cached: Callable[[Resource, str], object]) -> None:
+        """Forget the unconfirmed creates whose objects are in a cache when a reconcile begins.
+
+        That reconcile sees those objects in its lister, so if it calls `create`, it wants an additional object.
+        """
+        self._unconfirmed_creates = [one for one in self._unconfirmed_creates if not cached(*one[:2])]
 
     # ------------------------------------------------------------------ owners
 

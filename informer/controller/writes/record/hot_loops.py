@@ -50,6 +50,18 @@ class FieldChanges:
                 yield from ((self.resource, self.after.key, path[:end]) for end in range(1, len(path) + 1))
 
 
+@frozen
+class Creation:
+    """A new object. For a generated name, `key_pattern` ends in `*`, so that it is the same in every reconcile."""
+
+    resource: Resource
+    key_pattern: str
+
+    def fields(self) -> Iterator[ChangedField]:
+        """Yield the empty path, which stands for the whole object."""
+        yield self.resource, self.key_pattern, ()
+
+
 class LoopWarning(NamedTuple):
     """The text of a warning, and a value that identifies the loop so that it is logged only once."""
 
@@ -86,6 +98,12 @@ class HotLoopDetector:
 
     def _warning(self) -> LoopWarning:
         resource, key, deepest = max(self._always_changed, key=lambda field: (len(field[2]), str(field)))
+        if not deepest:
+            text = (
+                f"each reconcile creates {resource} {key}, and that causes the next reconcile. Unless this is intended,"
+                " check a lister for the objects that exist already before calling context.create"
+            )
+            return LoopWarning(text, (resource, "created"))
         paths = {path for *where, path in self._always_changed if where == [resource, key]}
         leaves = paths - {path[:-1] for path in paths}
         names = " and ".join(sorted(repr(field_text(path)) for path in leaves)[:_SHOWN_FIELDS])

@@ -25,4 +25,5 @@ async def record_write(verb: Verb, attempt: Attempt, response: KubeObject) -> No
         history.add_owners(response)
 
     if reconcile.finalizing:
-        defer_owner(reconcile, verb.write_id, response, await verb.wanted_owners(), created=attempt.base is None)
+        write_id = (verb.resource, verb.key, verb.write_id[2])  # with the real key, even if the name was generated
+        defer_owner(reconcile, write_id, response, await verb.wanted_owners(), created=attempt.base is None)

@@ -107,8 +107,15 @@ class ApplySpec:
 
 
 def _require_name(resource: Resource, metadata: Mapping[str, Any]) -> None:
-    if not metadata.get("name"):
-        raise ValueError(f"an object to apply needs metadata.name; this {resource} has none")
+    if metadata.get("name"):
+        return
+    text = f"an object to apply needs metadata.name; this {resource} has none"
+    if metadata.get("generateName"):
+        text += (
+            ". For generateName, call context.create(resource, body). If you create the object with another client,"
+            " pass the response to context.wrote(resource, response)"
+        )
+    raise ValueError(text)
 
 
 def _mode_without_controller(body: Mapping[str, Any], *, adopt: bool | None, shared: bool) -> OwnershipMode:

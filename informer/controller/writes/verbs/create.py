@@ -1,0 +1,118 @@
+"""`Context.create`: create a new object with a POST, and never create it twice.
+
+A request can be stored although its response is lost. If the server chose the name for `generateName`, we could not
+tell afterwards, and a retry would create a duplicate. We therefore generate the name ourselves, by the server's rules.
+If the outcome is unknown, the history keeps that name, and the next create of the same body uses it again. That request
+either creates the object, or fails with AlreadyExists, which proves that the first request did.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+
+from informer.controller.writes.encode.body import encode_object, locate
+from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.encode.json_values import Body
+from informer.controller.writes.ownership.adoption import creator_name
+from informer.controller.writes.ownership.owner_references import should_be_owned
+from informer.controller.writes.reconcile_writer import ReconcileWriter, may_have_been_stored
+from informer.controller.writes.record.fights import WriteFight
+from informer.controller.writes.record.history import WriteId, WriteRecord
+from informer.controller.writes.record.hot_loops import Creation, LoopEvidence
+from informer.controller.writes.send.request import Request
+from informer.controller.writes.verb import Attempt, Verb
+from informer.core.errors import ApiError
+from informer.core.objects import KubeObject, make_key
+from informer.core.resource import Resource
+
+# As in k8s.io/apiserver/pkg/storage/names: at most 63 characters in all, and no vowels that could spell a word.
+_MAX_PREFIX_LENGTH = 58
+_SUFFIX_LENGTH = 5
+_SUFFIX_CHARACTERS = "bcdfghjklmnpqrstvwxz2456789"
+
+
+class Create(Verb):
+    """One call of `Context.create`."""
+
+    def __init__(self, reconcile: ReconcileWriter, resource: Resource, given: Body, *, owned: bool) -> None:
+        body = encode_object(reconcile, resource, given)
+        metadata = body.get("metadata") or {}
+        digest = hash((canonical_json(body), owned))
+        self._prefix = "" if metadata.get("name") else metadata.get("generateName")
+        self._may_exist = False  # an earlier request for this generated name has an unknown outcome
+        if self._prefix:
+            earlier_key = reconcile.history.pop_unconfirmed_create(resource, digest)
+            self._may_exist = earlier_key is not None
+            metadata["name"] = earlier_key.rpartition("/")[2] if earlier_key else _generate_name(self._prefix)
+        elif not metadata.get("name"):
+            raise ValueError(f"an object to create needs metadata.name or generateName; this {resource} has neither")
+        key = locate(reconcile, resource, metadata)
+        owned = owned and should_be_owned(reconcile, resource, key, metadata)
+        super().__init__(reconcile, resource, key, body, digest=digest, owned=owned)
+
+    async def choose_base(self) -> None:
+        """Assume that the object does not exist. The server rejects the request if it does."""
+
+    async def request(self, attempt: Attempt) -> Request:
+        """Return the POST."""
+        type_meta = {
+            "apiVersion": self.resource.api_version,
+            "kind": await self.reconcile.writer.kind_of(self.resource),
+        }
+        query = {"fieldManager": creator_name(self.reconcile)}
+        return Request("create", "POST", {**type_meta, **attempt.body}, query=query)
+
+    async def send(self, request: Request) -> KubeObject | None:
+        """Send the POST. If it turns out that an earlier request has created the object, return that object."""
+        try:
+            return await super().send(request)
+        except (ApiError, asyncio.CancelledError) as error:  # the time limit arrives as a cancellation
+            if self._may_exist and isinstance(error, ApiError) and error.reason == "AlreadyExists":
+                return await self._created_earlier(error)
+            if self._prefix and may_have_been_stored(error):
+                self._may_exist = True
+            raise
+
+    async def _created_earlier(self, already_exists: ApiError) -> KubeObject:
+        try:
+            existing = await self.reconcile.read(self.resource, self.key)
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            return KubeObject.parse(canonical_json(self.body))  # without `get`, what we sent is all that we know
+        if existing is None:
+            raise already_exists  # it has just been deleted, so the next attempt creates it
+        self.reconcile.add_write(self.resource, existing, is_whole_object=True)
+        return existing
+
+    async def undo(self) -> None:
+        """Keep the generated name for the next create of this body, if the object may exist."""
+        if self._may_exist:
+            self.reconcile.history.add_unconfirmed_create(self.resource, self.key, self.digest)
+
+    @property
+    def write_id(self) -> WriteId:
+        """Creates of the same body count as the same write, even though each one generates another name."""
+        return self.resource, self._key_pattern, self.digest
+
+    @property
+    def _key_pattern(self) -> str:
+        return make_key(self.key.rpartition("/")[0], f"{self._prefix}*") if self._prefix else self.key
+
+    def loop_evidence(self, attempt: Attempt, response: KubeObject) -> LoopEvidence:  # noqa: ARG002 - of the interface
+        """Report the creation, since there is no earlier state to compare with."""
+        return Creation(self.resource, self._key_pattern)
+
+    async def find_fights(self, attempt: Attempt, response: KubeObject, earlier: WriteRecord) -> list[WriteFight]:  # noqa: ARG002
+        """Back off if consecutive reconciles create the same body, so that a mistake cannot fill the cluster."""
+        if self._prefix:
+            return [WriteFight.generated_again(self.resource, self._key_pattern)]
+        return [WriteFight.deleted_again(self.resource, self.key)]
+
+
+def _generate_name(prefix: object) -> str:
+    if not isinstance(prefix, str):
+        raise TypeError(f"metadata.generateName must be a string, not {type(prefix).__name__}")
+    # Not the module `random`, which the program may have seeded, so that each restart would repeat the names.
+    return prefix[:_MAX_PREFIX_LENGTH] + "".join(secrets.choice(_SUFFIX_CHARACTERS) for _ in range(_SUFFIX_LENGTH))

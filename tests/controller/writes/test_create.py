@@ -1,0 +1,302 @@
+"""`context.create`: owned by default, visible to the next reconcile, and never duplicated by a retry."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from itertools import count
+
+import pytest
+
+from eviction import Requeue
+from informer import ApiError
+from informer.testing import End, faults, match
+from tests.controller.operating import (
+    CACHES,
+    CONFIG_MAPS,
+    WEBSITES,
+    config_map,
+    operating,
+    owners,
+    owning,
+    reference,
+    website,
+)
+from tests.controller.writes.collector import Collector
+from tests.controller.writes.stepping import BROKEN, FORBIDDEN, after_writes, stepping, warnings
+
+GENERATED = {"metadata": {"generateName": "c-"}, "data": {"a": "b"}}
+CREATE = match("create", CONFIG_MAPS)
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+def creating(body=GENERATED, **options):
+    return lambda context: context.create(CONFIG_MAPS, body, **options)
+
+
+def names(server):
+    return [one["metadata"]["name"] for one in server.objects(CONFIG_MAPS)]
+
+
+def stored_despite(server, answer, *, seen=True):
+    """Return a fault that stores the object and then gives the client another response."""
+
+    async def fault(exchange, proceed):
+        if seen:
+            server.create(CONFIG_MAPS, json.loads(exchange.request.body))
+        else:
+            with server.drop_events():
+                server.create(CONFIG_MAPS, json.loads(exchange.request.body))
+        await answer(exchange, proceed)
+
+    return fault
+
+
+async def test_a_generated_name(server, site):
+    """When the body has generateName, each call should create another object that the reconciled object controls."""
+    async with stepping(server) as step:
+        made = await step(lambda context: asyncio.gather(creating()(context), creating()(context)))
+        assert step.requests == "create, create"
+    assert sorted(one.name for one in made) == names(server)
+    assert all(re.fullmatch("c-[a-z0-9]{5}", name) for name in names(server))
+    metadata = server.objects(CONFIG_MAPS)[0]["metadata"]
+    assert metadata["ownerReferences"] == [reference(site, controller=True, blockOwnerDeletion=True)]
+    assert (metadata["generateName"], GENERATED["metadata"]) == ("c-", {"generateName": "c-"})
+    assert "create" in server.role("operator")
+
+
+async def test_a_long_prefix(server):
+    """When the prefix is long, the name should be cut to 63 characters, as the server would cut it."""
+    async with stepping(server) as step:
+        assert len((await step(creating({"metadata": {"generateName": "c" * 100}}))).name) == 63
+
+
+async def test_a_fixed_name(server):
+    """When the name is taken, it should raise AlreadyExists and leave the object alone, even after an unknown outcome."""
+    server.faults.add(CREATE, BROKEN)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="500"):
+            await step(creating(config_map()))
+        server.create(CONFIG_MAPS, config_map(namespace="shop"))
+        with pytest.raises(ApiError, match="409 AlreadyExists"):
+            await step(creating(config_map()))
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
+
+
+async def test_an_unowned_object_is_the_operators_own(server):
+    """When an object was created with owned=False, adopt=False should accept it, and an apply should keep its content."""
+    async with stepping(server) as step:
+        assert owners(await step(creating(config_map(), owned=False))) == []
+        labelled = {"metadata": {"name": "c", "labels": {"a": "b"}}}
+        assert (await step(lambda context: context.apply(CONFIG_MAPS, labelled, owned=False, adopt=False)))["data"]
+
+
+@pytest.mark.parametrize(
+    ("metadata", "error", "message"),
+    [
+        ({}, ValueError, "needs metadata.name or generateName"),
+        ({"generateName": 1}, TypeError, "must be a string"),
+        ({"generateName": "c-", "namespace": "other"}, ValueError, "use owned=False"),
+    ],
+)
+async def test_bad_bodies(server, metadata, error, message):
+    """When the body cannot be created as it is, it should say why and send nothing."""
+    async with stepping(server) as step:
+        with pytest.raises(error, match=message):
+            await step(creating({"metadata": metadata}))
+    assert step.requests == ""
+
+
+@pytest.mark.parametrize("method", ["apply", "get_or_create"])
+async def test_generate_name_in_an_apply(server, method):
+    """When an apply has only generateName, the error should name context.create and context.wrote."""
+    async with stepping(server) as step:
+        with pytest.raises(ValueError, match=r"needs metadata.name.*context\.create.*context\.wrote"):
+            await step(lambda context: getattr(context, method)(CONFIG_MAPS, GENERATED))
+
+
+# ---------------------------------------------------------------------- the safeguards of the pipeline
+
+
+async def test_a_dead_owner(server, site):
+    """When the body names an owner that is gone, the object should not be created."""
+    gone = reference(site) | {"name": "gone", "uid": "1"}
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409.*its owner Website gone"):
+            await step(creating(config_map(ownerReferences=[gone])))
+    assert names(server) == []
+
+
+async def test_without_permission_to_block(server, caplog):
+    """When the server rejects blockOwnerDeletion, the object should be created without it."""
+    server.faults.add(CREATE, faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion"))
+    async with stepping(server) as step:
+        made = await step(creating())
+    assert (owners(made), "blockOwnerDeletion" in str(made["metadata"]["ownerReferences"])) == (["a"], False)
+    assert len(warnings(caplog)) == 1
+
+
+async def test_created_by_a_finalizer(server):
+    """When a finalizer creates objects during a foreground deletion, they should last for the clean-up and then go."""
+    collector, during = Collector(server, WEBSITES, CONFIG_MAPS), []
+
+    async def finalize(_, context):
+        await asyncio.gather(creating()(context), creating()(context))
+        collector.settle()
+        during.extend(names(server))
+
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Foreground")
+        await asyncio.sleep(5)
+    collector.settle()
+    assert (len(during) >= 2, names(server)) == (True, [])
+
+
+async def test_the_next_reconcile_sees_it(server):
+    """When the watch lags, the next reconcile should still find the object in the lister."""
+    listers = []
+
+    async def lag(exchange, proceed):
+        async def later(data, send):
+            await asyncio.sleep(2 if b'"c-' in data else 0)
+            await send(data)
+
+        exchange.filters.append(later)
+        await proceed()
+
+    async def reconcile(_, context):
+        if not listers[0].list():
+            await creating()(context)
+        return Requeue.after(0.2)
+
+    server.faults.add(match("watch", CONFIG_MAPS), lag, times=None)
+    async with operating(
+        server, reconcile, lambda manager, _: listers.append(manager.factory.informer(CONFIG_MAPS).lister)
+    ):
+        await asyncio.sleep(10)
+    assert len(names(server)) == 1
+
+
+async def test_a_reconcile_that_always_creates(server, caplog):
+    """When each reconcile creates the same body again, it should back off and say why, once."""
+    async with operating(server, lambda _, context: _discard(creating()(context)), owning()):
+        await asyncio.sleep(60)
+    assert len(names(server)) <= 11
+    (text,) = warnings(caplog)
+    assert "each reconcile creates another configmaps.v1 shop/c-* from the same body" in text
+
+
+async def test_a_fixed_name_that_is_deleted_each_time(server, caplog):
+    """When someone deletes the object after each create, it should back off and say so."""
+    after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), verb="create")
+    async with stepping(server) as step:
+        for _ in range(6):
+            await step(creating(config_map()))
+    (text,) = warnings(caplog)
+    assert "shop/c is deleted each time" in text
+
+
+async def test_a_hot_loop_of_different_bodies(server, caplog):
+    """When each reconcile creates a new body and so triggers the next, one warning should say so."""
+    numbers = count()
+
+    async def reconcile(_, context):
+        await creating(GENERATED | {"data": {"n": str(next(numbers))}})(context)
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(2)
+    (text,) = warnings(caplog)
+    assert "each reconcile creates configmaps.v1 shop/c-*, and that causes the next reconcile" in text
+
+
+async def _discard(call):
+    await call
+
+
+# ---------------------------------------------------------------------- unknown outcomes
+
+LOST = {"500": BROKEN, "reset": faults.Script(End.RESET), "timeout": faults.Script(End.STALL)}
+
+
+@pytest.mark.parametrize("answer", LOST.values(), ids=LOST)
+@pytest.mark.parametrize(("cache", "read"), [("cached", "list"), ("no cache", "get")])
+async def test_stored_without_a_response(server, answer, cache, read):
+    """When a create was stored although it failed, and no cache shows it, the retry should return that object."""
+    server.faults.add(CREATE, stored_despite(server, answer, seen=False))
+    async with stepping(server, CACHES[cache]) as step:
+        with pytest.raises(ApiError):
+            await step(creating())
+        made = await step(creating())
+        assert (step.requests, [made.name], bool(made.uid)) == (f"create 409, {read}", names(server), True)
+        await step(creating())
+    assert len(names(server)) == 2
+
+
+async def test_not_stored_after_all(server):
+    """When the failed create was not stored, the retry should create the object, under the same name."""
+    server.faults.add(CREATE, BROKEN)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError):
+            await step(creating())
+        await step(creating())
+    sent = {json.loads(one.body)["metadata"]["name"] for one in server.requests if CREATE(one)}
+    assert [*sent] == names(server)
+
+
+async def test_a_retry_after_with_an_unknown_outcome(server):
+    """When the server asks for a retry of a create that it has stored, the call should return that object."""
+    server.faults.add(CREATE, stored_despite(server, faults.status_answer(504, "Timeout", "later", retry_after=1)))
+    async with stepping(server) as step:
+        assert [(await step(creating())).name] == names(server)
+
+
+async def test_a_rejection_between_two_retries(server):
+    """When the retry is rejected, for example by a quota that the first object has used up, the name should be kept."""
+    server.faults.add(CREATE, stored_despite(server, BROKEN))
+    server.faults.add(CREATE, FORBIDDEN)
+    async with stepping(server) as step:
+        for _ in range(2):
+            with pytest.raises(ApiError):
+                await step(creating())
+        await step(creating())
+    assert len(names(server)) == 1
+
+
+async def test_a_name_collision(server):
+    """When a newly generated name is taken, it should not return a stranger's object, and the retry should use another name."""
+    server.faults.add(CREATE, stored_despite(server, faults.status_answer(409, "AlreadyExists", "exists")))
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="AlreadyExists"):
+            await step(creating())
+        await step(creating())
+    assert len(names(server)) == 2
+
+
+@pytest.mark.parametrize("case", ["the cache shows it", "another body"])
+async def test_a_further_object_after_an_unknown_outcome(server, case):
+    """When the caller can see the stored object, or asks for a different one, a create should make a new object."""
+    server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
+    async with stepping(server, owning()) as step:
+        with pytest.raises(ApiError):
+            await step(creating())
+        await step(creating(GENERATED | {"data": {"a": "other"}} if case == "another body" else GENERATED))
+    assert len(names(server)) == 2
+
+
+async def test_the_stored_object_cannot_be_read(server):
+    """When the retry may not read the object, it should return its name. If the read fails otherwise, it should raise."""
+    server.faults.add(CREATE, stored_despite(server, BROKEN))
+    gone = faults.status_answer(404, "NotFound", "not found")
+    for answer in (BROKEN, gone, FORBIDDEN):
+        server.faults.add(match("get", CONFIG_MAPS), answer)
+    async with stepping(server) as step:
+        for message in ("500", "500", "AlreadyExists"):
+            with pytest.raises(ApiError, match=message):
+                await step(creating())
+        assert [(await step(creating())).name] == names(server)
