@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, Literal, overload
 
 from informer.controller.failures import RetryError, TerminalError
@@ -100,7 +100,8 @@ class Context:
             conditions: The conditions to set. Conditions of other types are kept. `observedGeneration` and
                 `lastTransitionTime` are filled in.
             replace: Give each field in `status` exactly the given value, instead of merging maps. Fields of the status
-                that are not given still stay as they are.
+                that are not given still stay as they are. For an instance, every declared field counts as given, even
+                a pydantic default that was never set. The only exception is an unset `conditions` field.
 
         Raises:
             ApiError: The server rejected the write or did not respond in time. The status is 409 if the object was
@@ -110,7 +111,7 @@ class Context:
         """
         instead = 'call context.patch_object(resource, name, {"status": …}, subresource="status")'
         resource = self._reconciled("patch_status", instead).resource
-        patch = encode_patch(self._reconcile, resource, self.key, {"status": status})
+        patch = encode_patch(self._reconcile, resource, self.key, {"status": status}, "replace" if replace else "merge")
         await execute(StatusPatch(self._reconcile, resource, self.key, patch, conditions, replace=replace))
 
     async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
@@ -151,23 +152,50 @@ class Context:
     ) -> KubeObject: ...
     @overload
     async def patch_object(
+        self,
+        resource: Resource,
+        name: str,
+        patch: Body,
+        /,
+        *conditions: Condition,
+        namespace: str = "",
+        subresource: Literal["status"],
+        replace: bool = False,
+    ) -> KubeObject: ...
+    @overload
+    async def patch_object(
         self, resource: Resource, name: str, patch: Body, /, *, namespace: str = "", subresource: Literal["scale"]
     ) -> None: ...
     async def patch_object(
-        self, resource: Resource, name: str, patch: Body, /, *, namespace: str = "", subresource: str = ""
+        self,
+        resource: Resource,
+        name: str,
+        patch: Body,
+        /,
+        *conditions: Condition,
+        namespace: str = "",
+        subresource: str = "",
+        replace: bool = False,
     ) -> KubeObject | None:
         """Update any existing object with a JSON merge patch. A patch that a cache shows to be a no-op is not sent.
 
-        Unlike `apply`, this never creates the object.
+        Unlike `apply`, this never creates the object. A patch with `conditions` or `replace` is computed from the stored
+        status. If no informer caches the whole object, the call reads it first, which needs the RBAC verb `get` unless
+        the resource has an informer.
 
         Args:
             resource: The resource of the object.
             name: The name of the object.
             patch: The fields to change. None removes a field, a map is merged into the stored map, and a list replaces
                 the stored list.
+            conditions: With `subresource="status"`, the conditions to set. The patch may then be `{}`. Conditions of
+                other types are kept. `lastTransitionTime` is filled in, and `observedGeneration` is set to the
+                generation that the cache has at the time of the call.
             namespace: The namespace of the object. It defaults to that of the object being reconciled.
             subresource: `"status"` for a patch of the form `{"status": {…}}`, or `"scale"` for a patch such as
                 `{"spec": {"replicas": 3}}`.
+            replace: With `subresource="status"`, give each field in the status exactly the given value instead of
+                merging maps, as in `patch_status`.
 
         Returns:
             The object after the patch, or None for the scale subresource.
@@ -176,18 +204,25 @@ class Context:
             ApiError: The server rejected the write or did not respond in time. The status is 404 if the object does not
                 exist, and 409 if the cached object was deleted and recreated under the same name.
             NotLeaderError: This process has lost the Lease, or may have lost it.
-            ValueError: The name or namespace is missing, the patch has fields that the subresource would ignore, or an
-                owner reference is incomplete or names an owner in another namespace.
+            TypeError: A positional argument after the patch is not a `Condition`.
+            ValueError: The name or namespace is missing, the patch has fields that the subresource would ignore,
+                `conditions` or `replace` is used without `subresource="status"`, or an owner reference is incomplete
+                or names an owner in another namespace.
         """
         reconcile = self._reconcile
         key = reconcile.key_of(resource, name, namespace)
+        if not all(isinstance(condition, Condition) for condition in conditions):
+            raise TypeError(
+                "patch_object takes only Conditions after the patch; pass namespace= and subresource= by name"
+            )
+        if subresource == "status":
+            return await _write(_status_verb(reconcile, resource, key, patch, conditions, replace=replace))
+        if conditions or replace:
+            raise ValueError('conditions and replace=True apply to the status, so they need subresource="status"')
         encoded = encode_patch(reconcile, resource, key, patch)
         match subresource:
             case "":
                 return await _write(ObjectPatch(reconcile, resource, key, encoded))
-            case "status":
-                _require_field("status", encoded, '{"status": {…}}')
-                return await _write(PlainStatusPatch(reconcile, resource, key, encoded))
             case "scale":
                 _require_field("spec", encoded, '{"spec": {"replicas": 3}}')
                 await execute(ScalePatch(reconcile, resource, key, encoded))
@@ -397,6 +432,25 @@ async def _write(verb: Verb) -> KubeObject:
     result = await execute(verb)
     assert result is not None
     return result
+
+
+def _status_verb(
+    reconcile: ReconcileWriter,
+    resource: Resource,
+    key: str,
+    patch: Body,
+    conditions: Sequence[Condition],
+    *,
+    replace: bool,
+) -> Verb:
+    """Return the verb for `patch_object(..., subresource="status")`."""
+    encoded = encode_patch(reconcile, resource, key, patch, "replace" if replace else "merge")
+    if conditions and encoded.get("status") is None:
+        encoded["status"] = {}
+    _require_field("status", encoded, '{"status": {…}}')
+    if conditions or (replace and encoded["status"] is not None):
+        return StatusPatch(reconcile, resource, key, encoded, conditions, replace=replace)
+    return PlainStatusPatch(reconcile, resource, key, encoded)
 
 
 def _require_field(field: str, patch: Mapping[str, Any], example: str) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from informer.controller.writes.encode.instances import InstanceWriter, ReconciledModel, StoredObject
+from informer.controller.writes.encode.instances import InstanceWriter, ReconciledModel, StatusMode, StoredObject
 from informer.controller.writes.encode.json_values import Body
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.core.objects import KubeObject
@@ -44,9 +44,23 @@ def encode_object(reconcile: ReconcileWriter, resource: Resource, body: Body) ->
     return encoded
 
 
-def encode_patch(reconcile: ReconcileWriter, resource: Resource, key: str, patch: Body) -> dict[str, Any]:
-    """Encode a merge patch for the object with this key. It raises the same errors as `encode_object`."""
-    return _encode(reconcile, resource, patch, lambda _metadata: _stored(reconcile, resource, key), whole_object=False)
+def encode_patch(
+    reconcile: ReconcileWriter, resource: Resource, key: str, patch: Body, status_mode: StatusMode | None = None
+) -> dict[str, Any]:
+    """Encode a merge patch for the object with this key. Give a `status_mode` if it goes to the status subresource.
+
+    Raises:
+        TypeError: A value has no JSON form. The message names its field.
+        ValueError: The patch contains itself.
+    """
+    return _encode(
+        reconcile,
+        resource,
+        patch,
+        lambda _metadata: _stored(reconcile, resource, key),
+        whole_object=False,
+        status_mode=status_mode,
+    )
 
 
 def locate(reconcile: ReconcileWriter, resource: Resource, metadata: dict[str, Any]) -> str:
@@ -64,8 +78,11 @@ def _encode(
     find_stored: Callable[[Mapping[str, Any]], StoredObject],
     *,
     whole_object: bool,
+    status_mode: StatusMode | None = None,
 ) -> dict[str, Any]:
-    instances = InstanceWriter(reconcile.writer, _reconciled_model(reconcile), resource, whole_object, find_stored)
+    instances = InstanceWriter(
+        reconcile.writer, _reconciled_model(reconcile), resource, whole_object, find_stored, status_mode
+    )
     encoded = instances.encode(body)
     _fix_micro_times(resource, encoded)
     return encoded

@@ -14,10 +14,11 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 from attrs import define
 
+from informer.controller.writes.encode import unset_defaults
 from informer.controller.writes.encode.json_values import Body, JsonEncoder
 from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.send.writer import Writer
@@ -32,6 +33,8 @@ from informer.models.write_back import WriteBack, WriteMode
 _log = logging.getLogger("informer.models")
 
 _SET_BY_SERVER = ("uid", "resourceVersion", "creationTimestamp", "generation")
+
+StatusMode: TypeAlias = Literal["merge", "replace"]
 
 
 class ReconciledModel(NamedTuple):
@@ -72,6 +75,7 @@ class InstanceWriter:
         resource: The resource that is written.
         whole_object: The body is for an apply or a create, and not for a merge patch.
         find_stored: Returns the object that is written, given the encoded `metadata` of the body.
+        status_mode: How a patch of the status subresource treats unset defaults. None for any other write.
     """
 
     writer: Writer
@@ -79,6 +83,7 @@ class InstanceWriter:
     resource: Resource
     whole_object: bool
     find_stored: Callable[[Mapping[str, Any]], StoredObject]
+    status_mode: StatusMode | None = None
 
     def encode(self, body: Body) -> dict[str, Any]:
         """Return a deep copy of the body that has only JSON types.
@@ -121,6 +126,11 @@ class InstanceWriter:
                 stored = dict.fromkeys(written, write_back.UNKNOWN) | stored
             if self._may_be_edited_copy(obj, metadata):
                 read = self._round_trip(self.resource, obj, classes)
+
+        if self.status_mode == "replace":
+            unset_defaults.include_defaults(written.get("status"))
+        elif self.status_mode == "merge" and obj is not None:
+            self._warn_of_stale_fields(written.get("status"), (read or {}).get("status"), stored.get("status"))
 
         if self.whole_object:
             mode = WriteMode.APPLY
@@ -236,6 +246,14 @@ class InstanceWriter:
     def _warn(self, path: Path, mistake: str) -> None:
         same_as = (self.resource, path[:2], mistake)  # a deeper path may contain the names of objects
         self.writer.warn_once(f"in a write to {self.resource}, {path_text(path)} is {mistake}", same_as)
+
+    def _warn_of_stale_fields(self, written: Any, read: Any, stored: Any) -> None:
+        for cls, path in unset_defaults.stale_fields(written, read, stored):
+            self.writer.warn_once(
+                f"in a write to {self.resource}, {path_text(path)} keeps its stored value, which differs from the default"
+                f" in {cls.__name__}, because the instance leaves that field unset. To write the default, pass replace=True",
+                (self.resource, cls, path[-1]),
+            )
 
     def _warn_of_lost_fields(self, path: Path, fields: str) -> None:
         self.writer.warn_once(

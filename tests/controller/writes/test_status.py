@@ -1,0 +1,204 @@
+"""Conditions in the status of any object, and the defaults of a status instance."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+import pytest
+
+from informer import ApiError, Resource
+from informer.controller import Condition
+from tests.controller.operating import WEBSITES, once, owning, website
+from tests.controller.writes.stepping import before_writes, stepping, warnings
+from tests.controller.writes.test_instances import run
+from tests.models.reading import make
+
+POOLS = Resource("example.test", "v1", "pools", kind="Pool")
+READY = Condition("Ready", True, "Fine")
+THEIRS = {"type": "Scaled", "status": "True", "reason": "Done"}
+
+
+@pytest.fixture(autouse=True)
+def objects(server):
+    server.create(WEBSITES, website())
+    server.add_resource(POOLS)
+    status = {"conditions": [THEIRS], "zones": {"a": 1}}
+    server.create(POOLS, {"metadata": {"name": "p", "namespace": "shop"}, "spec": {"size": 1}, "status": status})
+
+
+def status_of(server, resource=POOLS):
+    return server.objects(resource)[0].get("status")
+
+
+def reporting(patch, *conditions, **options):
+    return lambda context: context.patch_object(POOLS, "p", patch, *conditions, subresource="status", **options)
+
+
+# ---------------------------------------------------------------------- conditions on another object
+
+
+@pytest.mark.parametrize(
+    ("setup", "first", "again"),
+    [
+        (owning(POOLS), "patch!", ""),
+        (owning(POOLS, metadata_only=True), "list, patch!", "list"),
+        (lambda *_: None, "get, patch!", "get"),
+    ],
+    ids=["cached", "metadata only", "no cache"],
+)
+async def test_conditions_of_another_object(server, setup, first, again):
+    """When conditions are given, other types should stay, the stamps should be added, and a repeat should not be sent."""
+    async with stepping(server, setup) as step:
+        assert [await step.sends(reporting({"status": {"size": 1}}, READY)) for _ in range(2)] == [first, again]
+    theirs, ours = status_of(server)["conditions"]
+    assert (theirs, status_of(server)["size"], bool(ours.pop("lastTransitionTime"))) == (THEIRS, 1, True)
+    assert ours == {"type": "Ready", "status": "True", "reason": "Fine", "message": "", "observedGeneration": 1}
+
+
+async def test_conditions_from_a_singleton(server):
+    """When a singleton sets only a condition, an empty patch should be enough."""
+
+    async def report(context):
+        await context.patch_object(POOLS, "p", {}, READY, namespace="shop", subresource="status")
+
+    async with stepping(server, lambda manager, _: manager.singleton(report)):
+        await asyncio.sleep(1)
+    assert [one["type"] for one in status_of(server)["conditions"]] == ["Scaled", "Ready"]
+
+
+@pytest.mark.parametrize("setup", [owning(POOLS), lambda *_: None], ids=["cached", "no cache"])
+async def test_conditions_after_a_conflict(server, setup):
+    """When the object changes first, the new conditions should stay, and observedGeneration should not claim the new spec."""
+    change = {"spec": {"size": 2}, "status": {"conditions": [THEIRS, THEIRS | {"type": "New"}]}}
+    before_writes(server, lambda: server.patch(POOLS, "p", change, namespace="shop"), name="p")
+    async with stepping(server, setup) as step:
+        result = await step(reporting({}, READY))
+    conditions = result["status"]["conditions"]
+    assert [one["type"] for one in conditions] == ["Scaled", "New", "Ready"]
+    assert (result.metadata.generation, conditions[-1]["observedGeneration"]) == (2, 1)
+
+
+async def test_replace_in_another_object(server):
+    """When replace=True is given, a map should have exactly the given keys, and a null status should remove the status."""
+    async with stepping(server) as step:
+        await step(reporting({"status": {"zones": {"b": 1}}}, replace=True))
+        assert status_of(server) == {"conditions": [THEIRS], "zones": {"b": 1}}
+        await step(reporting({"status": None}, replace=True))
+    assert not status_of(server)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "options", "error", "message"),
+    [
+        (({}, READY), {}, ValueError, 'need subresource="status"'),
+        (({},), {"replace": True, "subresource": "scale"}, ValueError, 'need subresource="status"'),
+        (({}, "shop"), {}, TypeError, "only Conditions"),
+        (({"size": 1}, READY), {"subresource": "status"}, ValueError, "has the form"),
+    ],
+)
+async def test_misplaced_conditions(server, arguments, options, error, message):
+    """When conditions or replace are used where they mean nothing, it should say so and send nothing."""
+    async with stepping(server) as step:
+        with pytest.raises(error, match=message):
+            await step(lambda context: context.patch_object(POOLS, "p", *arguments, **options))
+    assert step.requests == ""
+
+
+async def test_conditions_of_a_missing_object(server):
+    """When the object does not exist, it should raise 404."""
+    server.delete(POOLS, "p", namespace="shop")
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="404.*shop/p not found"):
+            await step(reporting({}, READY))
+
+
+# ---------------------------------------------------------------------- defaults that an instance leaves unset
+
+
+def status_class(library):
+    if library == "pydantic":
+        return make(
+            "pydantic",
+            "Status",
+            phase=(str, ""),
+            ready=(bool, False),
+            url=(str | None, None),
+            conditions=(list[dict], []),
+        )
+    fields = [("phase", str, ""), ("ready", bool, False), ("url", str | None, None), ("conditions", list[dict], [])]
+    return msgspec.defstruct("Status", fields, omit_defaults=True)
+
+
+async def write_status(server, cls, status, *, typed, through="patch_status", **options):
+    async def act(_, context):
+        for _ in range(2):
+            if through == "patch_status":
+                await context.patch_status(status, **options)
+            else:
+                await context.patch_object(WEBSITES, "a", {"status": status}, subresource="status", **options)
+
+    library = "msgspec" if issubclass(cls, msgspec.Struct) else "pydantic"
+    await (run(server, make(library, status=(cls | None, None)), act) if typed else once(server, act))
+
+
+RUNNING = {"phase": "Running", "ready": True, "url": "https://a.test", "conditions": [THEIRS], "undeclared": 1}
+libraries = pytest.mark.parametrize("library", ["pydantic", "msgspec"])
+with_and_without_a_model = pytest.mark.parametrize("typed", [True, False])
+both_methods = pytest.mark.parametrize("through", ["patch_status", "patch_object"])
+
+
+@libraries
+@with_and_without_a_model
+@both_methods
+async def test_replace_writes_unset_defaults(server, caplog, library, typed, through):
+    """When replace=True is given, each declared field should equal the instance, except for unset conditions."""
+    server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
+    cls = status_class(library)
+    await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through, replace=True)
+    default = {"ready": False} if library == "pydantic" else {}
+    assert status_of(server, WEBSITES) == {"phase": "Failed", "conditions": [THEIRS], "undeclared": 1} | default
+    assert warnings(caplog) == []
+
+
+@libraries
+@with_and_without_a_model
+@both_methods
+async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, through):
+    """When a stored value differs from an unset default, it should stay, with one warning per field that names the cure."""
+    server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
+    cls = status_class(library)
+    await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
+    assert status_of(server, WEBSITES) == RUNNING | {"phase": "Failed"}
+    ready, url = warnings(caplog)
+    assert "status.ready keeps its stored value" in ready
+    assert "replace=True" in ready
+    assert ("status.url" in url, "a.test" in url) == (True, False)
+
+
+@libraries
+async def test_a_stored_default_is_no_cause_to_warn(server, caplog, library):
+    """When the stored value is the default or is absent, there should be no warning."""
+    server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
+    cls = status_class(library)
+    await write_status(server, cls, cls(phase="Failed"), typed=True)
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("replace", [True, False])
+async def test_a_nested_unset_default(server, caplog, replace):
+    """When the unset default is in a nested instance, it should be written with replace=True, and be named otherwise."""
+    server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True}}}, namespace="shop")
+    dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False))
+    cls = make("pydantic", "Status", dns=(dns | None, None))
+    await write_status(server, cls, cls(dns=dns(name="a")), typed=True, replace=replace)
+    assert status_of(server, WEBSITES) == {"dns": {"name": "a", "ready": not replace}}
+    assert ["status.dns.ready" in text for text in warnings(caplog)] == [True] * (not replace)
+
+
+async def test_unset_in_msgspec(server, caplog):
+    """When a Struct's field is UNSET, it should be left alone even with replace=True."""
+    server.patch(WEBSITES, "a", {"status": {"ready": True}}, namespace="shop")
+    cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
+    await write_status(server, cls, cls("Failed"), typed=False, replace=True)
+    assert status_of(server, WEBSITES) == {"phase": "Failed", "ready": True}
