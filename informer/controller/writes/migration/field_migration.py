@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from attrs import Factory, define, evolve
 
-from informer.controller.writes.managed_fields import Entry, FieldPath, entries
+from informer.controller.writes.managed_fields import Entry, FieldPath, entries, manager_name
 from informer.controller.writes.migration import transfers
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.request import Request
@@ -33,6 +33,8 @@ from informer.listerwatcher import timeouts
 
 _log = logging.getLogger("informer.controller")
 
+BEFORE_FIRST_APPLY = "before-first-apply"
+"""The field manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _PAUSE_SECONDS = 0.05
 """The pause after a conflict while fields are given back."""
 
@@ -66,7 +68,11 @@ class FieldMigration:
 
     def has_fields_to_take(self, obj: KubeObject) -> bool:
         """Return whether the other field managers own anything that can be taken."""
-        return bool(self._fields_to_take(obj))
+        return self._awaits_first_apply(obj) or bool(self._fields_to_take(obj))
+
+    def _awaits_first_apply(self, obj: KubeObject) -> bool:
+        """Return whether we are to take the fields of a manager that the server has not created yet."""
+        return BEFORE_FIRST_APPLY in self.take_from and not entries(obj)
 
     def digest(self, obj: KubeObject) -> int:
         """Return a hash of the fields that are left to take, or 0 if there are none."""
@@ -82,6 +88,8 @@ class FieldMigration:
         """Take the fields of this round, and return the object as it is afterwards."""
         if not self.has_fields_to_take(obj):
             return obj
+        if self._awaits_first_apply(obj):
+            obj = await with_first_apply_entry(self.reconcile, self.resource, obj)
         if self._versions_left:
             taken = transfers.take_one_version(obj, self.manager, self.take_from, min(self._versions_left))
         else:
@@ -155,6 +163,19 @@ class FieldMigration:
             await asyncio.sleep(error.retry_after or _PAUSE_SECONDS)
         else:
             self._pending.pop()
+
+
+async def with_first_apply_entry(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> KubeObject:
+    """Return an object that has no `managedFields` with the entry that its first apply would add.
+
+    Only the server knows the schema from which that entry is built, so we ask for it with a dry run of an empty apply.
+    The dry run has a field manager of its own, so that it cannot remove fields from any existing entry.
+    """
+    writer = reconcile.writer
+    metadata = {"name": obj.name, "uid": obj.uid, "resourceVersion": obj.resource_version}
+    body = {"apiVersion": resource.api_version, "kind": await writer.kind_of(resource), "metadata": metadata}
+    request = Request.apply(body, manager_name(writer.name, "dry-run"), force=False)
+    return await writer.dry_run(resource, obj.key, request) or obj
 
 
 async def replace_entries(

@@ -1,12 +1,18 @@
-"""Add the cause and the cure to a 422 response, if the body conflicts with fields that an apply does not remove."""
+"""Add the cause and the cure to a 422 response, if the body conflicts with fields that an apply does not remove.
+
+An apply removes only the fields that our field manager owns. Two other kinds of field can make the result invalid: those
+of another field manager (`_about_other_managers`), and those that the server has defaulted (`_about_defaulted_field`).
+"""
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeAlias
 
 from informer.controller.writes.managed_fields import StepLookup, entries
+from informer.controller.writes.migration.field_migration import with_first_apply_entry
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.verbs.apply_spec import ApplySpec
 from informer.core.errors import ApiError
@@ -21,9 +27,13 @@ async def explain_rejection(reconcile: ReconcileWriter, spec: ApplySpec, error: 
     """Return a 422 error with advice added to its message, or unchanged if there is none to give."""
     try:
         live = await reconcile.read(spec.resource, spec.key, by_patch=True)
+        if live is None:
+            return error
+        if not entries(live):
+            live = await with_first_apply_entry(reconcile, spec.resource, live)
     except ApiError:
         return error
-    advice = _about_other_managers(error, live, spec) if live else ""
+    advice = _about_other_managers(error, live, spec) or _about_defaulted_field(error, live, spec)
     if not advice:
         return error
     return ApiError(f"{error.message}. {advice}", status=error.status, reason=error.reason, causes=error.causes)
@@ -47,6 +57,38 @@ def _about_other_managers(error: ApiError, live: KubeObject, spec: ApplySpec) ->
         f"The object also has fields of {' and '.join(map(repr, names))} there, which an apply keeps."
         f" To remove all of theirs that the body lacks, pass take_fields_of={names!r} to apply()"
     )
+
+
+def _about_defaulted_field(error: ApiError, live: KubeObject, spec: ApplySpec) -> str:
+    """Name the patch that removes a forbidden field which the object has, the body lacks, and no other manager owns.
+
+    The usual case is the `rollingUpdate` of a Deployment whose strategy changes to `Recreate` (kubernetes#24198).
+    """
+    tree = live.to_dict()
+    for cause in error.causes:
+        if cause.get("reason") != "FieldValueForbidden":
+            continue
+        *parents, name = cause.get("field", "").split(".")
+        stored_parent = _map_at(tree, parents)
+        body_parent = _map_at(spec.body, parents)
+        if body_parent and name in stored_parent and body_parent.get(name) is None:
+            # The patch must also set the siblings, or the server would default the field again. Values may be secret.
+            siblings = [f"{json.dumps(sibling)}: …" for sibling in body_parent if sibling != name]
+            patch = "{" + ", ".join([*siblings, f"{json.dumps(name)}: None"]) + "}"
+            for parent in reversed(parents):
+                patch = f"{{{json.dumps(parent)}: {patch}}}"
+            return (
+                f"The body does not set {cause['field']}, but the object has it, probably as a default of the server."
+                f" An apply cannot remove such a field. To remove it, first call context.patch_object() with {patch}"
+            )
+    return ""
+
+
+def _map_at(value: Any, path: list[str]) -> Mapping[str, Any]:
+    """Return the map at a path, or an empty map. A path through a list finds nothing, as no merge patch could follow it."""
+    for name in path:
+        value = value.get(name) if isinstance(value, Mapping) else None
+    return value if isinstance(value, Mapping) else {}
 
 
 def _missing_from(

@@ -1,0 +1,113 @@
+"""Responses that need a second look: a proxy's 404, a defaulted field, and an object without managedFields."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer import ApiError
+from informer.testing import faults, match
+from tests.controller.operating import CACHES, CONFIG_MAPS, WEBSITES, config_map, reference, website
+from tests.controller.writes.stepping import is_write, stepping, warnings
+
+PROXY_404 = faults.Answer(404, "<html><h1>404 Not Found</h1></html>", content_type="text/html")
+FIRST = ["before-first-apply"]
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+async def test_a_proxy_answers_a_delete(server):
+    """When a proxy responds to a finalizer's delete with 404, the finalizer should stay until the retry has deleted the object."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    server.faults.add(match("delete", CONFIG_MAPS), PROXY_404)
+
+    async def finalize(_, context):
+        await context.delete(CONFIG_MAPS, "c")
+
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(5)
+    assert [one.status for one in server.requests if one.verb == "delete"] == [404, 200]
+    assert (server.objects(CONFIG_MAPS), server.objects(WEBSITES)) == ([], [])
+
+
+async def test_a_proxy_answers_a_status_patch(server):
+    """When a proxy responds to a status patch with 404, the error should not blame the CRD."""
+    server.faults.add(match(subresource="status"), PROXY_404)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="404") as caught:
+            await step(lambda context: context.patch_status({"a": 1}))
+    assert "CRD" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("field", "reason", "strategy", "has_advice"),
+    [
+        ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate"}, True),
+        ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate", "rollingUpdate": {}}, False),
+        ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, False),
+        ("spec.strategy.other", "FieldValueForbidden", {"type": "Recreate"}, False),
+        ("spec.strategy.rollingUpdate", "FieldValueForbidden", {}, False),
+    ],
+)
+async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
+    """When the server forbids a field that nobody owns and the body lacks, the error should name the patch that removes it."""
+    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
+    metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
+    live = {"metadata": metadata, "spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
+    causes = [{"field": field, "reason": reason, "message": "may not be specified"}]
+    server.faults.add(match(name="b", when=is_write), faults.status_answer(422, "Invalid", "invalid", causes=causes))
+    server.faults.add(match(name="b"), faults.Answer(200, live))
+    body = {"metadata": {"name": "b"}, "spec": {"strategy": strategy}}
+    async with stepping(server) as step:
+        with pytest.raises(ApiError) as caught:
+            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+    advice = 'context.patch_object() with {"spec": {"strategy": {"type": …, "rollingUpdate": None}}}'
+    assert caught.value.message.endswith(advice if has_advice else "invalid")
+
+
+@pytest.fixture
+def untracked(server):
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"old": "1"}})
+    assert not server.objects(CONFIG_MAPS)[0]["metadata"].get("managedFields")
+
+
+@pytest.mark.usefixtures("untracked")
+@pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
+async def test_taking_fields_before_the_first_apply(server, setup, caplog):
+    """When an object has no managedFields, its fields should be taken before the body is first applied."""
+    async with stepping(server, setup) as step:
+        result = await step(lambda context: context.apply(CONFIG_MAPS, config_map(), adopt=True, take_fields_of=FIRST))
+    assert step.requests.endswith("peek!, patch!, apply!")
+    assert step.requests.count("apply!") - step.requests.count("apply! 409") == 1
+    assert (result["data"], [one["manager"] for one in result["metadata"]["managedFields"]]) == (
+        {"a": "b"},
+        ["websites"],
+    )
+    assert warnings(caplog) == []
+
+
+@pytest.mark.usefixtures("untracked")
+async def test_an_untracked_object_of_another_controller(server):
+    """When such an object belongs to another controller, its fields should not be taken."""
+    owner = reference(server.create(WEBSITES, website("b")), controller=True)
+    server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [owner], "managedFields": [{}]}}, namespace="shop")
+    async with stepping(server) as step:
+        with pytest.raises(ValueError, match="another controller"):
+            await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False, take_fields_of=FIRST))
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"old": "1"}
+
+
+@pytest.mark.usefixtures("untracked")
+async def test_the_hint_for_an_untracked_object(server):
+    """When a field of such an object causes a rejection, the error should name before-first-apply."""
+    rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
+    server.faults.add(match(name="c", when=is_write), rejection)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match=r"take_fields_of=\['before-first-apply'\]"):
+            await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False))

@@ -1,0 +1,111 @@
+"""Creating objects, conditions on other objects, defaulted fields and untracked objects, on a real API server."""
+
+from __future__ import annotations
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from informer import ApiError, InformerOptions
+from informer.controller import Condition, Manager
+from informer.controller.writes.send.writer import Writer
+from informer.resources import CONFIG_MAPS, DEPLOYMENTS, PODS, SERVICE_ACCOUNTS
+from tests.controller.operating import owners
+from tests.docs.pages import program
+from tests.real.clusters import Cluster
+from tests.real.shop import container, deployment, shop
+from tests.real.test_writes_real import OWNERS, Place, during_a_run
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+
+@pytest.fixture
+async def place(core: Cluster) -> Place:
+    made = Place(core, await core.namespace())
+    await made.create(OWNERS, "a", spec={})
+    return made
+
+
+async def test_the_program_of_the_page(core: Cluster, place: Place):
+    """When the program of howto/create runs, it should keep the wanted number of pods, each owned by its object."""
+    names = program("howto/create", "add_worker_controller")
+    widgets = names["WEBSITES"] = await core.widgets()
+    await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
+    await place.create(widgets, "w", spec={"workers": 3})
+
+    def live(found):
+        return [pod for pod in found.values() if not pod["metadata"].get("deletionTimestamp")]
+
+    options = InformerOptions(registry=CollectorRegistry())
+    quiet = {"leader_election": False, "port": None, "handle_signals": False, "on_fatal": print}
+    manager = Manager("workers", api=core.client, options=options, **quiet)
+    await manager.start()
+    try:
+        names["add_worker_controller"](manager)
+        await place.until(PODS, lambda found: len(found) >= 3)
+        first = await place.objects(PODS)
+        assert [(name[:9], owners(pod)) for name, pod in first.items()] == [("w-worker-", ["w"])] * 3
+        await place.delete(PODS, min(first))
+        await place.until(PODS, lambda found: len(live(found)) == 3 and found.keys() - first.keys())
+        await place.patch(widgets, "w", {"spec": {"workers": 1}})
+        await place.until(PODS, lambda found: len(live(found)) == 1)
+    finally:
+        await manager.stop()
+
+
+async def test_a_lost_response(core: Cluster, place: Place, monkeypatch):
+    """When the response to a create is lost, the retry should return the stored object and create no second one."""
+    body, send = {"metadata": {"generateName": "c-"}, "data": {"a": "b"}}, Writer.send
+
+    async def lose_response(*args):
+        await send(*args)
+        raise ApiError("the connection was reset")
+
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        with monkeypatch.context() as patched:
+            patched.setattr(Writer, "send", lose_response)
+            with pytest.raises(ApiError, match="reset"):
+                await context.create(CONFIG_MAPS, body, owned=False)
+        made = await context.create(CONFIG_MAPS, body, owned=False)
+        assert [name for name in await place.objects(CONFIG_MAPS) if name.startswith("c-")] == [made.name]
+        labelled = {"metadata": {"name": made.name, "labels": {"a": "b"}}}
+        assert (await context.apply(CONFIG_MAPS, labelled, owned=False, adopt=False))["data"] == {"a": "b"}
+        with pytest.raises(ApiError, match="409 AlreadyExists"):
+            await context.create(CONFIG_MAPS, {"metadata": {"name": made.name}})
+
+
+async def test_conditions_of_another_object(core: Cluster, place: Place):
+    """When conditions are set on an object that no cache has, they should be merged by type."""
+    widgets = await core.widgets()
+    await place.create(widgets, "w", spec={})
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        for name in ("Ready", "Scaled"):
+            result = await context.patch_object(widgets, "w", {}, Condition(name, True, "Fine"), subresource="status")
+    found = [(one["type"], one["observedGeneration"]) for one in result["status"]["conditions"]]
+    assert found == [("Ready", 1), ("Scaled", 1)]
+
+
+async def test_a_defaulted_rolling_update(core: Cluster, place: Place):
+    """When the strategy changes to Recreate, the error should name a patch, after which the apply should succeed."""
+    body = deployment(shop(replicas=0))
+    recreating = body | {"spec": body["spec"] | {"strategy": {"type": "Recreate"}}}
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.apply(DEPLOYMENTS, body)
+        with pytest.raises(ApiError, match=r'422.*patch_object\(\) with .*"type": …, "rollingUpdate": None'):
+            await context.apply(DEPLOYMENTS, recreating)
+        cure = {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": None}}}
+        await context.patch_object(DEPLOYMENTS, "shop", cure)
+        assert (await context.apply(DEPLOYMENTS, recreating))["spec"]["strategy"] == {"type": "Recreate"}
+
+
+async def test_an_object_without_managed_fields(core: Cluster, place: Place):
+    """When `value` becomes `valueFrom` in such an object, the error should name before-first-apply, and taking it should work."""
+    body = deployment(shop(replicas=0))
+    await place.create(DEPLOYMENTS, "shop", spec=body["spec"])
+    untracked = await place.patch(DEPLOYMENTS, "shop", {"metadata": {"managedFields": [{}]}})
+    assert "managedFields" not in untracked["metadata"]
+    env = container(body)["env"] = [{"name": "DEBUG", "valueFrom": {"secretKeyRef": {"name": "s", "key": "k"}}}]
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        with pytest.raises(ApiError, match=r"422.*take_fields_of=\['before-first-apply'\]"):
+            await context.apply(DEPLOYMENTS, body, adopt=True)
+        result = await context.apply(DEPLOYMENTS, body, adopt=True, take_fields_of=["before-first-apply"])
+    assert container(result)["env"] == env
