@@ -1,4 +1,4 @@
-"""One operator beside the same in kopf, each on a real API server of its own."""
+"""One operator beside the same in kopf or on another checkout of this library, each on a real API server of its own."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from tests import controlplane
-from tests.bench.operators import beside_kopf
+from tests.bench.operators import beside_checkout, beside_kopf
 from tests.bench.report import put_into
 
 SCENES = {"config-map": ("A ConfigMap", [1000, 10000]), "workload": ("A Deployment and a Service", [1000])}
@@ -54,15 +54,24 @@ if __name__ == "__main__":
     parser.add_argument("--objects", action="append", type=int, metavar="N", help="default: those of the page")
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
     parser.add_argument("--if-possible", action="store_true", help="exit with 0 if a program is missing")
+    parser.add_argument("--beside", type=Path, metavar="CHECKOUT", help="compare with that checkout instead of kopf")
+    parser.add_argument("--pairs", type=int, default=5, metavar="N", help="with --beside; default: 5")
     options = parser.parse_args()
     if min(options.objects or [2]) < 1:
         parser.error("--objects is at least 1")
+    if options.pairs < 1:
+        parser.error("--pairs is at least 1")
     try:
         if platform.system() != "Linux":
             raise controlplane.MissingProgramError("they need Linux")
-        if not importlib.util.find_spec("kopf"):
+        if not options.beside and not importlib.util.find_spec("kopf"):
             raise controlplane.MissingProgramError("install kopf")
         controlplane.find_programs()
     except controlplane.MissingProgramError as why:
         parser.exit(0 if options.if_possible else 2, f"Operators are not measured: {why}.\n")
-    run(options.out, options.scene or [*SCENES], options.objects)
+    if options.beside:
+        for scene in options.scene or SCENES:
+            for size in options.objects or [1000]:
+                beside_checkout.compare(options.beside, scene, size, options.pairs)
+    else:
+        run(options.out, options.scene or [*SCENES], options.objects)

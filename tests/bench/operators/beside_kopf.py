@@ -6,20 +6,26 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 from informer import InformerFactory, KubeObject
-from tests.bench.operators.scene import WEBSITES, Operator, create_websites, new_server, requests, running
+from tests.bench.operators.scene import ROOT, WEBSITES, Operator, create_websites, new_server, requests, running
 from tests.real.clusters import Cluster, wait_until
 
 PROGRAMS = {"with_informer": "this", "with_kopf": "kopf"}
 
 
 async def _cost(
-    cluster: Cluster, program: str, objects: int, scene: str, done: Callable[[Operator], Awaitable[object]]
+    cluster: Cluster,
+    program: str,
+    objects: int,
+    scene: str,
+    checkout: Path,
+    done: Callable[[Operator], Awaitable[object]],
 ) -> dict[str, float]:
     before, began = await requests(cluster), time.monotonic()
-    async with running(cluster, program, objects, scene) as operator:
+    async with running(cluster, program, objects, scene, checkout) as operator:
         await done(operator)
         seconds = time.monotonic() - began
         await operator.rests()
@@ -32,7 +38,7 @@ async def _cost(
         }
 
 
-async def measure(program: str, objects: int, scene: str) -> dict[str, Any]:
+async def measure(program: str, objects: int, scene: str, checkout: Path = ROOT) -> dict[str, Any]:
     """Measure one program on a server of its own."""
     ready, all_ready = set(), asyncio.Event()
 
@@ -51,7 +57,7 @@ async def measure(program: str, objects: int, scene: str) -> dict[str, Any]:
 
     async with new_server() as cluster:
         await create_websites(cluster, range(objects, objects + 1))
-        async with running(cluster, program, 1, scene) as operator:  # writes the bytecode
+        async with running(cluster, program, 1, scene, checkout) as operator:  # writes the bytecode
             await operator.handled_all()
             await cluster.delete(WEBSITES, f"site-{objects}", namespace="default")
             await wait_until(is_empty)
@@ -59,8 +65,8 @@ async def measure(program: str, objects: int, scene: str) -> dict[str, Any]:
         async with InformerFactory(cluster.client) as factory:
             factory.informer(WEBSITES).add_handler(on_update=see)
             await factory.wait_for_sync(timeout=120)
-            new = await _cost(cluster, program, objects, scene, until_ready)
-        return {"new": new, "restart": await _cost(cluster, program, objects, scene, Operator.handled_all)}
+            new = await _cost(cluster, program, objects, scene, checkout, until_ready)
+        return {"new": new, "restart": await _cost(cluster, program, objects, scene, checkout, Operator.handled_all)}
 
 
 def table(children: str, results: dict[str, dict[str, Any]]) -> list[str]:

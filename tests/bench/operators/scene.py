@@ -91,11 +91,13 @@ class Operator:
 
 
 @asynccontextmanager
-async def running(cluster: Cluster, program: str, objects: int, scene: str) -> AsyncIterator[Operator]:
-    """Run `with_informer` or `with_kopf`, with bytecode as in a good image."""
+async def running(
+    cluster: Cluster, program: str, objects: int, scene: str, checkout: Path = ROOT
+) -> AsyncIterator[Operator]:
+    """Run `with_informer` or `with_kopf` on the library in a checkout, with cached bytecode as in a good image."""
     environment = os.environ | {
         "KUBECONFIG": str(cluster.kubeconfig),
-        "PYTHONPATH": str(ROOT),
+        "PYTHONPATH": str(checkout),
         "PYTHONDONTWRITEBYTECODE": "",
         "PYTHONPYCACHEPREFIX": str(ROOT / "build/bench/bytecode"),
         "PYTHONHASHSEED": "0",
