@@ -41,10 +41,11 @@ class Context:
     - A request is sent only while this process is the leader.
     - A call takes at most 30 seconds, and runs to completion even if the reconcile is cancelled. Concurrent calls for
       the same object take effect in the order in which they were made.
-    - The next reconcile of this key waits up to 10 seconds for the caches to see the writes, so it can rely on its listers.
-    - A body may be a dict, an object of the Kubernetes client, or an instance of an attrs, dataclass, msgspec or pydantic
-      class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. A value without a
-      JSON form raises a TypeError that names the field.
+    - The next reconcile of this key waits up to 10 seconds for the caches to see the writes, so it can rely on its
+      listers.
+    - A body may be a dict, an object of the Kubernetes client, or an instance of an attrs, dataclass, msgspec or
+      pydantic class. Besides JSON values it may contain datetimes with a time zone, `Duration` and `Quantity`. A value
+      without a JSON form raises a TypeError that names the field.
 
     A singleton reconciles no particular object. In a singleton, `object`, `patch`, `patch_status` and `event` raise
     RuntimeError, new objects get no owner reference, and every write to a namespaced resource must name the namespace.
@@ -179,9 +180,9 @@ class Context:
     ) -> KubeObject | None:
         """Update any existing object with a JSON merge patch. A patch that a cache shows to be a no-op is not sent.
 
-        Unlike `apply`, this never creates the object. A patch with `conditions` or `replace` is computed from the stored
-        status. If no informer caches the whole object, the call reads it first, which needs the RBAC verb `get` unless
-        the resource has an informer.
+        Unlike `apply`, this never creates the object. A patch with `conditions` or `replace` is computed from the
+        stored status. If no informer caches the whole object, the call reads it first, which needs the RBAC verb `get`
+        unless the resource has an informer.
 
         Args:
             resource: The resource of the object.
@@ -293,7 +294,8 @@ class Context:
             The existing object, whoever created it, or the new object.
 
         Raises:
-            ApiError: The server rejected the write or did not respond in time. The status is 409 if the owner was deleted.
+            ApiError: The server rejected the write or did not respond in time. The status is 409 if the owner was
+                deleted.
             NotLeaderError: This process has lost the Lease, or may have lost it.
             ValueError: The name or namespace is missing, or the owner is in another namespace.
             RetryError: The object belongs to a deleted object that had the same name as the one being reconciled, and
@@ -333,7 +335,7 @@ class Context:
         return await _write(Create(self._reconcile, resource, body, owned=owned))
 
     async def delete(self, resource: Resource, name: str, /, *, namespace: str = "", uid: str = "") -> None:
-        """Delete an object, and let the garbage collector delete its dependents. An object that does not exist is no error.
+        """Delete an object and, in the background, its dependents. It is not an error if the object does not exist.
 
         Args:
             resource: The resource of the object.

@@ -220,5 +220,5 @@ def _has_version(cache: Cache[Any], version: int) -> bool:
 
 
 def _is_deleted(write: Write, obj: object) -> bool:
-    """Return whether a cached value reflects a deletion. After a DELETE, it is enough that the object is terminating."""
+    """Return whether a cached value reflects a deletion. After a DELETE, a terminating object is enough."""
     return obj is None or getattr(obj, "uid", "") != write.uid or (not write.removed and is_terminating(obj))

@@ -34,7 +34,7 @@ class Condition:
 def merge_conditions(
     before: Sequence[Mapping[str, Any]], conditions: Sequence[Condition], generation: int
 ) -> list[dict[str, Any]]:
-    """Return the whole new list, like `meta.SetStatusCondition`. Existing types keep their position, and new ones follow."""
+    """Return the whole new list of conditions. Existing types keep their position, and new types are appended."""
     merged = {str(one.get("type")): dict(one) for one in before}
     for condition in conditions:
         old = merged.get(condition.type, {})

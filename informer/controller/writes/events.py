@@ -32,7 +32,7 @@ EVENTS = Resource("", "v1", "events", kind="Event")
 UNREADABLE = "Unreadable"
 """The `reason` of the Event about a quarantined object."""
 BURST = 25
-"""The number of Events that one object can get at once. After that it gets one every `REFILL_SECONDS`, as in client-go."""
+"""How many Events one object can get at once. After that it gets one every `REFILL_SECONDS`, as in client-go."""
 REFILL_SECONDS = 300.0
 _MESSAGE = 1000  # the longest message in bytes; the API server rejects more than 1024
 _KNOWN = 4096  # how many objects, and how many distinct Events, are remembered
@@ -44,7 +44,7 @@ _REPEAT_SECONDS = 1800.0  # the server deletes an Event an hour after its last u
 
 @define
 class _Series:
-    """One Event object, with the number of its occurrences that were already written and that are still to be written."""
+    """One Event object, with the counts of its written and of its not yet written occurrences."""
 
     resource: Resource
     event: dict[str, Any]
@@ -183,7 +183,7 @@ class EventRecorder:
     async def _send(
         self, method: str, path: str, body: dict[str, Any], *, unless: Callable[[ApiError], bool]
     ) -> dict[str, Any] | None:
-        """Send a request and return the object in the response, or None for the expected error that `unless` accepts."""
+        """Send a request and return the object in the response, or None for an error that `unless` accepts."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:
             answer = await request(self._api, method, path, body=body, content_type=kind, timeout=timeouts.EVENT)

@@ -195,7 +195,7 @@ class InstanceWriter:
     # ------------------------------------------------------------------ keys that the class does not name
 
     def _guess_key(self, encoded: EncodedInstance, key: str, path: Path) -> str:
-        """Choose the JSON key for an attribute that the stored object lacks. `key` is the attribute's name in camelCase.
+        """Choose the JSON key for an attribute that the stored object lacks. `key` is its name in camelCase.
 
         The real key may be spelled differently, such as `podIP` for `pod_ip`. We use the spelling of the reconciled
         object, or the spelling of other objects if it can be trusted. Otherwise we keep `key` and log the doubt.
@@ -250,8 +250,9 @@ class InstanceWriter:
     def _warn_of_stale_fields(self, written: Any, read: Any, stored: Any) -> None:
         for cls, path in unset_defaults.stale_fields(written, read, stored):
             self.writer.warn_once(
-                f"in a write to {self.resource}, {path_text(path)} keeps its stored value, which differs from the default"
-                f" in {cls.__name__}, because the instance leaves that field unset. To write the default, pass replace=True",
+                f"in a write to {self.resource}, {path_text(path)} keeps its stored value, which differs from the"
+                f" default in {cls.__name__}, because the instance leaves that field unset."
+                " To write the default, pass replace=True",
                 (self.resource, cls, path[-1]),
             )
 

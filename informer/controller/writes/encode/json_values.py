@@ -142,7 +142,7 @@ class JsonEncoder:
         return json.dumps(encoded)
 
     def _set(self, value: AbstractSet[Any], path: Path) -> Any:
-        """Return a sorted list. The order of a set differs between processes, so each restart would rewrite the field."""
+        """Return a sorted list. Set order differs between processes, so each restart would rewrite the field."""
         with suppress(TypeError):
             return self.encode(sorted(value), path)
         return sorted(self.encode([*value], path), key=json.dumps)  # enums and instances cannot be compared
@@ -155,7 +155,7 @@ class JsonEncoder:
     # ------------------------------------------------------------------ instances
 
     def _unwrap(self, value: Any, path: Path) -> Any:
-        """Convert an instance to its fields, or another unknown value to a simpler one. The caller encodes the result."""
+        """Convert an instance to its fields, or an unknown value to a simpler one. The caller encodes the result."""
         cls = type(value)
         if is_generated(cls):
             return _client_object(value)

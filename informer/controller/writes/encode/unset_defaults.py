@@ -4,8 +4,8 @@ pydantic records which fields the caller has set, and a msgspec Struct with `omi
 merge patch of such an instance keeps the stored values of the other fields. That allows filling in a status step by
 step, but it also means that `Status(phase="Failed")` does not reset a stored `ready: true`.
 
-With `replace=True`, `include_defaults` adds those fields to the patch. Without it, `stale_fields` finds the ones to warn
-about.
+With `replace=True`, `include_defaults` adds those fields to the patch. Without it, `stale_fields` finds the ones to
+warn about.
 """
 
 from __future__ import annotations

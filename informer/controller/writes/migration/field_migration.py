@@ -1,16 +1,16 @@
 """`take_fields_of`: make the fields of other field managers ours, so that the following apply can remove them.
 
-An apply removes only fields that its own field manager owns. So before the apply, `take` patches `managedFields` to move
-the fields into our entry, as `kubectl apply --server-side` does when it migrates from client-side apply. If the apply
-then fails, `give_back` moves them back.
+An apply removes only fields that its own field manager owns. So before the apply, `take` patches `managedFields` to
+move the fields into our entry, as `kubectl apply --server-side` does when it migrates from client-side apply. If the
+apply then fails, `give_back` moves them back.
 
 Each entry of `managedFields` names its fields in one API version, so a migration may need several rounds:
 
 1. The first round takes the fields that have the same names in the applied version.
 2. For each other version, a further round takes that version's fields and applies the same body again. The server
    converts the field names and removes what the body lacks.
-3. If the server keeps such a field anyway, for example because it has a default, `finish_round` returns the field to its
-   previous manager.
+3. If the server keeps such a field anyway, for example because it has a default, `finish_round` returns the field to
+   its previous manager.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from informer.listerwatcher import timeouts
 _log = logging.getLogger("informer.controller")
 
 BEFORE_FIRST_APPLY = "before-first-apply"
-"""The field manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
+"""The manager to which the server attributes all existing fields when an object without `managedFields` is applied."""
 _PAUSE_SECONDS = 0.05
 """The pause after a conflict while fields are given back."""
 

@@ -135,7 +135,7 @@ def _is_apply_of(manager: str, entry: Entry) -> bool:
 
 
 def _identity(entry: Entry) -> tuple[str, str, str, str]:
-    """Return what the server tells entries apart by. A manager has one Apply entry, but an Update entry per API version."""
+    """Return the server's key for an entry. A manager has one Apply entry, but one Update entry per API version."""
     version = "" if entry.get("operation") == "Apply" else entry.get("apiVersion", "")
     return entry.get("manager", ""), entry.get("operation", ""), entry.get("subresource", ""), version
 

@@ -1,8 +1,8 @@
 """Decide whether an existing object is the operator's to write, or would have to be adopted first.
 
 An object is the operator's own if the reconciled object is its controller. An object without a controller is the
-operator's own if one of the operator's field managers has created it or applied fields in it. An object of another controller is never
-adopted.
+operator's own if one of the operator's field managers has created it or applied fields in it. An object of another
+controller is never adopted.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool
 
 
 async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
-    """Return a shell command that applies the marker annotation as the operator. The uid stops it from creating anything."""
+    """Return a command that applies the marker annotation as the operator. The uid keeps it from creating anything."""
     operator = reconcile.writer.name
     namespace = {"namespace": obj.namespace} if obj.namespace else {}
     metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARKER_ANNOTATION: operator}}

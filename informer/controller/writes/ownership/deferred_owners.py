@@ -38,7 +38,7 @@ def defer_owner(
 
 
 async def set_deferred_owners(reconcile: ReconcileWriter, *, finalized: bool) -> None:
-    """Add the deferred owner references, if the finalizer has finished or the foreground phase of the deletion is over."""
+    """Add the deferred owner references, once the finalizer has finished or the foreground deletion is over."""
     assert reconcile.object
     if not finalized and FOREGROUND in reconcile.object.metadata.finalizers:
         return
@@ -57,7 +57,7 @@ async def set_deferred_owners(reconcile: ReconcileWriter, *, finalized: bool) ->
 
 
 async def _add_owner(reconcile: ReconcileWriter, resource: Resource, key: str, uid: str, reference: Reference) -> None:
-    """Patch the reference in. This bypasses the pipeline, whose stage 3 would drop a reference to a terminating owner."""
+    """Patch the reference in. This bypasses the pipeline, which would drop a reference to a terminating owner."""
     assert reconcile.reconciled
     owner = await reconcile.writer.read(reconcile.reconciled.resource, reconcile.key)
     if owner and ORPHAN in owner.metadata.finalizers:

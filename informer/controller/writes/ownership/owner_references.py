@@ -1,4 +1,4 @@
-"""Decide which owner references are safe to send. A reference to a dead owner makes the garbage collector delete the object.
+"""Decide which owner references are safe to send. A reference to a dead owner gets the object garbage collected.
 
 The garbage collector looks an owner up by kind and name, in the object's namespace or at cluster scope, and compares
 the uid. It deletes the object unless it finds at least one owner that is not being deleted in the foreground. For

@@ -51,8 +51,8 @@ class WriteRecord(msgspec.Struct, gc=False, frozen=True):
         uid: The uid of the object.
         version: For an apply, the latest resourceVersion at which repeating it is known to be a no-op.
         fingerprint: For an apply, hashes of the fields that it owned afterwards and of their values.
-        uncached: For an apply, the object's metadata if no informer caches the object. With it, the next apply needs one
-            request instead of three.
+        uncached: For an apply, the object's metadata if no informer caches the object. With it, the next apply needs
+            one request instead of three.
         not_taken: For an apply, a hash of the fields that `take_fields_of` had to leave with their field managers.
         futile_on: For a patch that changed the resourceVersion without taking effect, a hash of the stored values that
             it failed to change.
@@ -113,7 +113,7 @@ class History:
     # ------------------------------------------------------------------ writes
 
     def last(self, write_id: WriteId) -> WriteRecord | None:
-        """Return the latest record of a write, and keep it for the next reconcile. Records that go unused are dropped."""
+        """Return the latest record of a write, and keep it for the next reconcile. Unused records expire."""
         if write_id in self._earlier:
             return self._current.setdefault(write_id, self._earlier[write_id])
         return self._current.get(write_id)
@@ -160,7 +160,7 @@ class History:
     # ------------------------------------------------------------------ owners
 
     def add_owners(self, obj: KubeObject | QuarantinedObject) -> None:
-        """Remember an object's owners for `has_lost_owner`. The reconciled object is omitted, as it can always be read."""
+        """Remember an object's owners for `has_lost_owner`. The reconciled object is omitted: we can always read it."""
         self._owners |= {(obj.uid, one.uid): None for one in obj.metadata.owner_references if one.uid != self.uid}
         while len(self._owners) > _MAX_OWNERS:
             del self._owners[next(iter(self._owners))]

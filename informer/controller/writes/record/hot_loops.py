@@ -1,4 +1,4 @@
-"""Detect a hot loop: each reconcile writes a new value, such as a timestamp, and that write triggers the next reconcile.
+"""Detect a hot loop: each reconcile writes a new value, such as a timestamp, which triggers the next reconcile.
 
 `Run.warn_of_loop` calls `count_reconcile` for each consecutive reconcile that triggered its own successor. A warning is
 due only if the same field changed in every one of the last reconciles, because a reconcile function that advances a
@@ -44,7 +44,7 @@ class FieldChanges:
     after: KubeObject
 
     def fields(self) -> Iterator[ChangedField]:
-        """Yield each changed field and each of its parents, so that a map which gains a new key each time is noticed."""
+        """Yield each changed field and its parents, so that a map which gains a new key each time is noticed."""
         for path in changed_fields(self.body, self.before, self.after):
             if path != ("metadata", "resourceVersion"):
                 yield from ((self.resource, self.after.key, path[:end]) for end in range(1, len(path) + 1))

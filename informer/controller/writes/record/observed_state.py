@@ -53,7 +53,7 @@ class ObservedState:
         return self._newest(resource, key, self._writer.cached(resource, key))
 
     def current(self, resource: Resource, key: str) -> KubeObject | None:
-        """Return the newest state if it was just read, or if a watch event will report any change to it. Otherwise None."""
+        """Return the newest state, but only if it was just read or if a watch event will report any change to it."""
         cached = self._writer.cached(resource, key)
         state = self._newest(resource, key, cached)
         if state is None:
@@ -90,7 +90,7 @@ class ObservedState:
         return state if last is None or last.is_visible_in(state) else None
 
     def _is_recent(self, resource: Resource, key: str, write: LastWrite) -> bool:
-        """Return whether this reconcile made a write, or a cache has yet to reach it. Any other write may be very old."""
+        """Return whether this reconcile made a write, or a cache has yet to reach it. Others may be very old."""
         if object_id(resource, key) in self._written:
             return True
         namespace = key.rpartition("/")[0]

@@ -11,7 +11,7 @@ from informer.core.resource import Resource
 from informer.core.versions import is_older
 
 ObjectId: TypeAlias = tuple[str, str, str]
-"""The API group, plural and key of an object. The API version is left out, because all versions show the same object."""
+"""The API group, plural and key of an object. It has no API version, because all versions show the same object."""
 
 
 def object_id(resource: Resource, key: str) -> ObjectId:
@@ -65,7 +65,7 @@ class Write:
 
     @property
     def states(self) -> set[tuple[str, str]]:
-        """The uid and resourceVersion of each watch event that this write causes. A DELETED event has an empty version."""
+        """The uid and version of each watch event that this write causes. A DELETED event has an empty version."""
         states = {(self.uid, self.version)}
         if self.object is None:
             states.add((self.uid, ""))

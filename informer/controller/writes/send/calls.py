@@ -38,8 +38,8 @@ class Calls:
     ) -> T:
         """Run a call that writes one object, and run `undo` if the call fails.
 
-        The call has a task of its own, and continues if the reconcile is cancelled. Otherwise we would not learn whether
-        the server has stored the write, and the next reconcile could act on a cache that lacks it.
+        The call has a task of its own, and continues if the reconcile is cancelled. Otherwise we would not learn
+        whether the server has stored the write, and the next reconcile could act on a cache that lacks it.
         """
         task = create_task(self._run_in_order(resource, key, call, undo))
         self.in_flight.add(task)
@@ -64,7 +64,7 @@ class Calls:
     async def _run_in_order(
         self, resource: Resource, key: str, call: Callable[[], Awaitable[T]], undo: _Undo | None
     ) -> T:
-        """Wait for earlier calls to the same object, so that the last call wins. The wait counts toward the time limit."""
+        """Wait for earlier calls to the same object, so that the last call wins. The time limit includes this wait."""
         deadline = asyncio.get_running_loop().time() + timeouts.ONE_OBJECT
         async with self._locks[object_id(resource, key)]:
             try:

@@ -258,7 +258,8 @@ class Apply(Verb):
     def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
         """Count only the references that our field manager owns or takes over, since an apply leaves the others alone.
 
-        An apply that removes our last reference leaves the object to those other owners, even if they were just deleted.
+        An apply that removes our last reference leaves the object to those other owners, even if they were just
+        deleted.
         """
         if attempt.before is None:
             return False

@@ -1,7 +1,8 @@
 """Add the cause and the cure to a 422 response, if the body conflicts with fields that an apply does not remove.
 
-An apply removes only the fields that our field manager owns. Two other kinds of field can make the result invalid: those
-of another field manager (`_about_other_managers`), and those that the server has defaulted (`_about_defaulted_field`).
+An apply removes only the fields that our field manager owns. Two other kinds of field can make the result invalid:
+those of another field manager (`_about_other_managers`), and those that the server has defaulted
+(`_about_defaulted_field`).
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ def _about_defaulted_field(error: ApiError, live: KubeObject, spec: ApplySpec) -
 
 
 def _map_at(value: Any, path: list[str]) -> Mapping[str, Any]:
-    """Return the map at a path, or an empty map. A path through a list finds nothing, as no merge patch could follow it."""
+    """Return the map at a path, or an empty map. Like a merge patch, this cannot follow a path into a list."""
     for name in path:
         value = value.get(name) if isinstance(value, Mapping) else None
     return value if isinstance(value, Mapping) else {}

@@ -12,7 +12,7 @@ from informer.controller.writes.verb import Attempt, Base
 from informer.controller.writes.verbs.apply_spec import ApplySpec, OwnershipMode
 
 _CREATE_ONLY = "1"
-"""A resourceVersion that no object has. The server ignores it when an apply creates the object, and otherwise sends 409."""
+"""A resourceVersion that no object has. The server ignores it when creating, and otherwise responds 409."""
 
 
 def applied_body(
@@ -40,7 +40,7 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
         metadata["resourceVersion"] = base.resource_version if base else _CREATE_ONLY
     metadata |= spec.preconditions
     type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
-    # Forcing takes fields from their managers. With adopt=False, that is allowed only in an object that we have checked.
+    # Forcing takes fields from their managers. With adopt=False, we may force only in an object that we checked.
     force = base is not None or spec.adopt is not False
     return Request.apply(type_meta | body, spec.manager, force=force)
 

@@ -138,7 +138,7 @@ def _shared_manager(reconcile: ReconcileWriter) -> str:
 
 
 def _move_string_data(secret: dict[str, Any]) -> None:
-    """Move a Secret's `stringData` into `data`. The server would do the same, but would record no owner for the keys."""
+    """Move a Secret's `stringData` into `data`. The server would too, but would record no manager for the keys."""
     for name, text in (secret.pop("stringData", None) or {}).items():
         if not isinstance(text, str | None):
             raise TypeError(f"stringData[{name!r}] of a Secret must be a string, not {type(text).__name__}")

@@ -1,7 +1,8 @@
 """Merge patches of the status subresource.
 
 The server ignores a uid in a write to the status, so only the resourceVersion can keep the patch away from a recreated
-object. A status patch therefore carries that precondition whenever the object is known, and is retried after a conflict.
+object. A status patch therefore carries that precondition whenever the object is known, and is retried after a
+conflict.
 """
 
 from __future__ import annotations
