@@ -192,7 +192,7 @@ def _patch_command(
         name = names[problem.path]
         if not short:
             values[problem.path] = fix_values.for_scripts(problem, name)
-        elif value := fix_values.for_people(problem, name, merge_patch=merge):
+        elif value := fix_values.for_people(problem, name):
             values[problem.path] = value
         else:
             return None

@@ -6,8 +6,8 @@ Every form stops the command with a message while the variable is unset. There a
 - A `printf | sed` pipeline escapes or validates the value, which no POSIX parameter expansion can do. Whatever the
   variable contains, the patch then sets one field to that value, or kubectl rejects it.
 
-Validation matters most in a JSON patch, because kubectl parses that as YAML: `010` would be octal, and `1,000` would
-be `1`. A merge patch is parsed as JSON, which rejects both.
+A value that is not a string always needs the pipeline. Unchecked, `1,"other":2` would set a second field. kubectl also
+parses a JSON patch as YAML, in which `010` is octal and `1,000` would store `1`.
 """
 
 from __future__ import annotations
@@ -82,17 +82,14 @@ def for_scripts(problem: Problem, variable: str) -> NewValue:
         return NewValue(_json_or_string(variable, problem), f"${{{variable}:?{message}; {hint}}}")
     # Join all lines, and print them unchanged if they are one JSON value. Otherwise print `@`, which can start a value
     # in neither JSON nor YAML.
-    validated = _pipeline(variable, "H;$!d;g", *_REDUCE, "/^0$/{g;q;};s/.*/@/")
+    validated = _pipeline(variable, "1h;1!H;$!d;g", *_REDUCE, "/^0$/{g;q;};s/.*/@/")
     return NewValue(validated, f"${{{variable}:?{message}}}")
 
 
-def for_people(problem: Problem, variable: str, *, merge_patch: bool) -> NewValue | None:
-    """Return a plain expansion, or None if an ordinary value or a typo could then be stored as something else."""
-    expansion = _expansion(variable, _message(problem))
+def for_people(problem: Problem, variable: str) -> NewValue | None:
+    """Return a plain expansion if the value is a string that never needs escaping, and otherwise None."""
     if _is_string_only(problem) and (problem.expected_is_plain or problem.expected in FORMATS):
-        return NewValue(f'"{expansion}"')
-    if merge_patch and "string" not in _types(problem):
-        return NewValue(expansion)
+        return NewValue(f'"{_expansion(variable, _message(problem))}"')
     return None
 
 

@@ -29,8 +29,6 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
         (checks.of_type("spec.a", "enum", allow=["On", "1"]), {"a": "on"}, "1", "1"),
         (checks.of_type("spec.a[*]", "enum", allow=["On", "a b"]), {"a": ["on"]}, "On", "On"),
         (checks.duration("spec.a", allow=["Never"]), {"a": "1"}, "Never", "Never"),
-        (checks.of_type("spec.a", "integer"), {"a": "3"}, "3", 3),
-        (checks.of_type("spec.a", "array"), {"a": "b"}, '["b"]', ["b"]),
     ],
 )
 def test_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
@@ -48,6 +46,8 @@ def test_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str,
     ("check", "spec", "field"),
     [
         (checks.of_type("spec.a", "string"), {"a": 5}, "spec.a"),
+        (checks.of_type("spec.a", "integer"), {"a": "3"}, "spec.a"),
+        (checks.of_type("spec.a", "array"), {"a": "b"}, "spec.a"),
         (checks.int_or_string("spec.a"), {"a": True}, "spec.a"),
         (checks.of_type("spec.a", "enum", allow=["On", 'say "on"']), {"a": "on"}, "spec.a"),
         (checks.duration("spec.a", allow=["a\\b"]), {"a": "1"}, "spec.a"),

@@ -62,7 +62,7 @@ async def test_a_value_is_stored_as_json_reads_it(core: Cluster, shell: str) -> 
 
 
 async def test_the_commands_that_a_person_is_shown(core: Cluster, tmp_path: Path) -> None:
-    """When the shown patch or kubectl edit is run, it should fix the object; a mistyped number should change nothing."""
+    """When the shown patch or kubectl edit is run, it should fix the object."""
     resource, namespace = await core.widgets(), await core.namespace()
     await core.discovered(resource)
     for name, spec in {"enum": {"modes": ["on"]}, "number": {"count": "x"}, "string": {"host": 12345}}.items():
@@ -78,13 +78,12 @@ async def test_the_commands_that_a_person_is_shown(core: Cluster, tmp_path: Path
     shown = {one.name: fix_commands.advice(one).commands for one in (await scan(source, checks=wanted)).bad}
 
     await core.shell(f"VALUE=On; {shown['enum'][0]}")
-    for typo in ("010", "1,000", "ten"):
-        await core.shell(f"VALUE={typo}; ! {shown['number'][0]}")
-    await core.shell(f"VALUE=10; {shown['number'][0]}")
     editor = tmp_path / "editor"
-    editor.write_text("""#!/bin/sh\nsed 's/host: 12345/host: web/' "$1" > "$1.new" && mv "$1.new" "$1"\n""")
+    editor.write_text(
+        """#!/bin/sh\nsed 's/host: 12345/host: web/;s/count: x/count: 10/' "$1" > "$1.new" && mv "$1.new" "$1"\n"""
+    )
     editor.chmod(0o755)
-    await core.shell(f"export KUBE_EDITOR={editor}; {' && '.join(shown['string'])}")
+    await core.shell(f"export KUBE_EDITOR={editor}; {' && '.join(shown['number'] + shown['string'])}")
 
     assert (await scan(source, checks=wanted)).bad == ()
     stored = {name: (await core.get(resource, name, namespace=namespace))["spec"] for name in shown}
