@@ -58,7 +58,7 @@ from informer.models.duration import Duration
 from informer.models.metadata import Metadata
 from informer.models.quantity import Quantity
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "Added",
