@@ -54,7 +54,7 @@ nitpick_ignore_regex = [
     (r"py:exc", r"[A-Z]\w*"),
     # What public classes are made from, and users never make themselves.
     (r"py:class", r"(.*\.)?(Cache|PerNamespace|Content|Entry|Probed|Projection|History|Served|Writer)"),
-    (r"py:class", r"(.*\.)?(ConnectedClient|Gate|RunWriter|SingletonRunner)"),
+    (r"py:class", r"(.*\.)?(ConnectedClient|Gate|ReconcileWriter|SingletonRunner)"),
     (r"py:.*", r"([a-z_]+\.)*_[\w.]+"),
 ]
 

@@ -146,7 +146,7 @@ class QuarantinedObject:
         the value. For those, the log shows a shorter patch or `kubectl edit` instead.
 
         Returns:
-            Up to two commands: one for the fields outside `.status`, and one for the fields inside it. Problems that
+            One command for the fields outside `.status` and one for the fields inside it, as needed. Problems that
             have no path or that set `no_command` are not covered, so the result can be empty.
         """
         return fix_commands.commands(self)
