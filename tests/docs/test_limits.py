@@ -86,25 +86,24 @@ EXPECTED: dict[str, dict[str, str]] = {
         "Longest `Retry-After` that is honored": f"{backoff.RETRY_AFTER_CAP:g} s",
         "Rate limit for starting lists and watches, per informer": f"a burst of {LIMITER.burst}, "
         f"then one every {LIMITER.period:g} s",
-        "Rejections in a row after which `wait_for_sync` raises": f"{waiting._MAX_REFUSALS} "
-        f"(status {REJECTIONS}; also 404 if there is no timeout)",
+        "Rejected requests in a row before `wait_for_sync` raises": f"{waiting._MAX_REFUSALS} (status {REJECTIONS})",
     },
     "Lists and watches": {
         "Page size of a list": f"{reflector_state.PAGE_SIZE} objects",
         "Periodic relist": "never" if OPTIONS.relist_period is None else f"{OPTIONS.relist_period:g} s",
         "Duration of a watch": f"random, between {OPTIONS.watch_timeout:g} and {2 * OPTIONS.watch_timeout:g} s",
-        "A silent streaming list falls back to a paginated list after": (
+        "Time without data before a streaming list is replaced by a paginated list": (
             f"{timeouts.stream_silence('stream', OPTIONS.request_timeout):g} s, "
             f'or {timeouts.stream_silence("auto", OPTIONS.request_timeout):g} s with `initial_list="auto"`'
         ),
-        "A silent watch is reopened after": f"{timeouts.WATCH_SILENCE:g} s, "
+        "Time without data before a watch is reopened": f"{timeouts.WATCH_SILENCE:g} s, "
         f"plus {1 / timeouts.RENEWALS_PER_SECOND:g} s for each other watch on the same client",
-        "A silent watch counts as failed after": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks if bookmarks were "
-        f"regular, or else about {WATCH_FAILS_AFTER_END:g} s past its scheduled end",
-        "Health becomes `stale` after": f"{silence():g} s without contact",
+        "Time without data before a watch counts as failed": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, "
+        f"or about {WATCH_FAILS_AFTER_END:g} s past the watch's scheduled end",
+        "[An informer's health](informer.md#health) becomes `stale` after": f"{silence():g} s without contact",
         "`on_unhealthy` is called after": f"{OPTIONS.unhealthy_after:g} s without contact",
-        "A busy watch is read in batches (Linux 4.18 or newer)": f"from {batching.BUSY_RATE} events per second, "
-        f"in batches of up to {batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB",
+        "Batching of watch events (Linux 4.18 or newer)": f"above {batching.BUSY_RATE} events per second, "
+        f"events are collected for up to {batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB",
     },
     "Sizes": {
         "Largest object or watch event": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
@@ -118,7 +117,9 @@ EXPECTED: dict[str, dict[str, str]] = {
     "Invalid objects": {
         "Interval between log messages about one object": f"{default(Quarantine, 'remind_every'):g} s",
         "Objects logged per interval": f"{quarantine_log.LINES}",
-        "Invalid objects allowed in one list": "no limit" if OPTIONS.max_bad is None else f"{OPTIONS.max_bad}",
+        "Invalid objects above which a list is rejected": "no limit"
+        if OPTIONS.max_bad is None
+        else f"{OPTIONS.max_bad}",
         "Memory for the contents of quarantined objects": f"{default(Quarantine, 'max_bytes') // MIB} MiB",
     },
     "Controllers": {
@@ -130,8 +131,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         f"but at most {history.FIGHT_SECONDS:g} s",
         "Rate limit for reconciles of one object": f"{rate_limit.RECONCILES_PER_SECOND} per second",
         "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
-        "Delay of the next reconcile, if `Retry-After` exceeds that timeout": "as requested, "
-        f"but at most {backoff.RETRY_AFTER_CAP:g} s",
+        "Longest delay of the next reconcile after a `Retry-After` response": f"{backoff.RETRY_AFTER_CAP:g} s",
         "Wait for the caches to show a reconcile's writes": f"at most {SEEN_SECONDS:g} s",
         "Time for running reconciles to finish after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
     },
@@ -139,7 +139,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "A standby takes over from a crashed leader after": f"{default(LeaderElector, 'lease_duration')} s",
         "A leader that cannot renew its Lease stops after": f"{default(LeaderElector, 'renew_deadline'):g} s",
         "Interval between attempts to renew or acquire the Lease": f"{default(LeaderElector, 'retry_period'):g} s",
-        "A replica with a missing cache delays acquiring a free Lease by": (
+        "Head start that synced replicas get over a replica with an unsynced informer": (
             f"{2 * default(LeaderElector, 'retry_period'):g} s"
         ),
     },
