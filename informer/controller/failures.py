@@ -8,8 +8,7 @@ from inspect import isawaitable
 from typing import TypeVar
 
 from eviction import Requeue
-from informer.core.errors import ApiError, NotSyncedError
-from informer.core.errors import is_gone as is_gone  # noqa: PLC0414 - writes/ imports it from here
+from informer.core.errors import ApiError, NotSyncedError, is_gone
 
 T = TypeVar("T")
 
