@@ -69,7 +69,7 @@ class Converted(Shape):
         return value  # the converter rejects both, so the constructor will raise its error
 
     def _decodes_base64(self, raw: bytes) -> bool:
-        """Return whether the converter makes bytes from the JSON value. Decoding it beforehand would decode it twice."""
+        """Return whether the converter makes bytes from the JSON value, which must then not be decoded twice."""
         return self.has_bytes and _contains_bytes(self._try(json.loads(raw)))
 
     def _repairs(self, raw: bytes) -> bool:

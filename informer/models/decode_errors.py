@@ -318,7 +318,8 @@ def _is_about_value(details: Any, path: Path, value: bytes) -> bool:
         return True
     if not value.startswith((b"{", b"[")):
         return True  # nothing is inside a scalar, so the remaining steps name a branch of a union
-    # The remaining steps may also lead to something inside the value. They name a branch if the value itself was the input.
+    # The remaining steps may lead to something inside the value. They name a union's branch only if the error's input
+    # is the value itself.
     return bool(details.get("type") != "missing" and details.get("input") == raw_json.decode_json(value))
 
 

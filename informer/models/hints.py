@@ -168,7 +168,7 @@ class ShapeBuilder:
         site: _Site,
         constraints: _Constraints,
     ) -> Shape:
-        """Return the shape of an alias that may contain itself. `resolve` returns its value, given the names in scope."""
+        """Return the shape of an alias that may contain itself. `resolve` evaluates it with the given names."""
         if identity in self._aliases_in_progress:
             return self._aliases_in_progress[identity]
         if len(self._aliases_in_progress) > _MAX_ALIAS_DEPTH:  # `type Deep[T] = T | Deep[list[T]]` never ends
@@ -241,7 +241,7 @@ class ShapeBuilder:
         return Plain(of_hint(hint), constrained, decode)
 
     def _require_plain(self, hint: Any) -> None:
-        """Raise TypeError if a hint contains a class that msgspec cannot read, or would read by other rules than ours."""
+        """Raise TypeError if a hint contains a class that msgspec cannot read, or would not read by our rules."""
         for info in _nested_types(msgspec.inspect.type_info(hint), set()):
             if isinstance(info, msgspec.inspect.DataclassType):
                 raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")

@@ -92,7 +92,7 @@ class KeyMatcher:
         return keys
 
     def _other_spellings(self, undeclared: Sequence[str]) -> tuple[dict[Field, list[str]], list[str]]:
-        """Return the undeclared keys that each attribute accepts, and the remaining keys, which are ignored from now on."""
+        """Return the undeclared keys that each attribute accepts, and the others, which are ignored from now on."""
         spellings: dict[Field, list[str]] = {}
         unread = []
         for key in undeclared:

@@ -25,7 +25,7 @@ _Objects: TypeAlias = Mapping[int, Mapping[str, Any]]
 _IDENTIFYING_KEYS = ("uid", "name", "type", "key")
 """The fields by which Kubernetes usually identifies list items, most reliable first."""
 _MAX_COMPARISONS = 10_000
-"""Comparing every changed item with every old one is quadratic. Beyond this many pairs, only likely ones are compared."""
+"""Comparing every changed item with every old one is quadratic. Above this, only likely pairs are compared."""
 _MIN_CANDIDATES = 8
 """A value that at most this many old items have is always rare enough to be looked up, however long the list is."""
 
@@ -107,7 +107,7 @@ def _is_unique_name(key: str, items: Sequence[Any]) -> bool:
 
 
 def _pair_similar(new: _Objects, old: _Objects, *, same_length: bool) -> dict[int, int]:
-    """Pair by the number of equal values, and then by index. An item that resembles two old ones equally stays alone."""
+    """Pair by the number of equal values, and then by index. An item with two equal matches gets neither."""
     if not new:
         return {}
     index = _ValueIndex(old, max_holders=max(_MIN_CANDIDATES, _MAX_COMPARISONS // len(new)))

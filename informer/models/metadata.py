@@ -14,8 +14,8 @@ from informer.models.pydantic_types import schema
 class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):
     """The `metadata` of any object, for use as an attribute of a model: `metadata: Metadata`.
 
-    It is immutable, and works in attrs classes, dataclasses, msgspec Structs and pydantic models. A field that is absent
-    or null is read as empty. For a field that it lacks, such as `generateName`, declare a class of your own.
+    It is immutable, and works in attrs classes, dataclasses, msgspec Structs and pydantic models. An absent or null
+    field is read as empty. For a field that it lacks, such as `generateName`, declare a class of your own.
 
     Attributes:
         name: The name of the object.

@@ -64,7 +64,8 @@ def _serialize(instance: Any, *, exclude_none: bool) -> Any:
         dump_instance = instance.model_dump
     else:
         dump_instance = partial(pydantic_schemas.adapter(cls).dump_python, instance)
-    # Only a round trip writes a `pydantic.Json` field as a string. It also drops computed fields, so it is not always on.
+    # Only a round trip writes a `pydantic.Json` field as a string. It is not always on, because it drops
+    # computed fields.
     write = partial(
         dump_instance, by_alias=True, exclude_none=exclude_none, round_trip=_has_json_field(cls), warnings=False
     )

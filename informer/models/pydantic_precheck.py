@@ -48,7 +48,7 @@ class Precheck:
         return True
 
     def _should_regenerate(self) -> bool:
-        # Generating the decoder takes 30 ms for a model of 150 classes, so it is done only after 1, 2, 4, 8... failures.
+        # Generating the decoder takes 30 ms for a model of 150 classes, so it waits for 1, 2, 4, 8... failures.
         return self._is_outdated and self._failures.bit_count() <= 1
 
     def ignores(self, node: Node, key: str) -> bool:

@@ -29,7 +29,7 @@ FastPaths: TypeAlias = dict["Shape", FastPath]
 
 NULL = b"null"
 MAX_PROBLEMS = 100
-"""How many problems are reported per list or map. Naming 300,000 invalid items would block the event loop for seconds."""
+"""How many problems are reported per list or map. Naming 300,000 items would block the event loop for seconds."""
 
 split_object = msgspec.json.Decoder(dict[str, Raw]).decode
 """Split a JSON object into its keys and their undecoded values."""

@@ -56,7 +56,7 @@ def _substitute(hint: Any, bindings: Bindings) -> Any:
 
 
 def bindings_by_class(cls: type, arguments: tuple[Any, ...]) -> dict[type, dict[object, Any]]:
-    """Return the bindings of `cls[arguments]` and of each of its bases, which may use one variable for different types."""
+    """Return the bindings of `cls[arguments]` and of each base, since each may bind a variable differently."""
     own = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
     found: dict[type, dict[object, Any]] = {cls: own}
     for base in vars(cls).get("__orig_bases__", cls.__bases__):

@@ -92,7 +92,7 @@ class UntaggedUnion(Shape):
 
 
 def _first_valid(branches: Sequence[Shape], raw: bytes, path: Path) -> _Outcome:
-    """Return the value of the first branch that accepts the JSON, or else the problems of the branch with the fewest."""
+    """Return the value of the first branch that accepts the JSON, or else the shortest list of problems."""
     failures = []
     for branch in branches:
         problems: list[Problem] = []

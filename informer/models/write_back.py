@@ -260,7 +260,7 @@ def _is_unchanged(written: dict[str, Any], read: dict[str, Any], key: str) -> bo
 
 
 def _sets_default_explicitly(written: dict[str, Any], read: dict[str, Any], key: str) -> bool:
-    """Return whether the caller assigned its default to a pydantic field that the object lacks, here or further down."""
+    """Return whether the caller set a pydantic field that the object lacks to its default, at any depth."""
     value = written[key]
     if isinstance(written, EncodedInstance) and isinstance(read, EncodedInstance):
         is_newly_set = key in read.unset and key not in written.unset
