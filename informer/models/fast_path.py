@@ -80,7 +80,7 @@ def can_be_struct_key(key: str) -> bool:
 
 
 def struct_type(fields: Sequence[FastField], ignored_keys: Sequence[str], *, forbid_unknown: bool) -> type:
-    """Return a Struct type with one optional field per key. They are named `f0`, `f1`..., as a key can be any string."""
+    """Return a Struct type with one optional field per key. The fields are named `f0`, `f1` and so on."""
     keys = [*(field.key for field in fields), *ignored_keys]
     hints = [*(field.value.decoded_as for field in fields), *(Raw for _ in ignored_keys)]
     # msgspec allows no union with Raw. A Raw field receives null as the bytes `null` instead.
