@@ -110,3 +110,19 @@ def test_precheck_is_regenerated_with_backoff(monkeypatch):
     for n in range(30):
         reader.read(thing({f"key{n}": 1}))
     assert len(generated) == 3  # after 16 and 32 failures
+
+
+def test_fast_path_is_generated_once(monkeypatch):
+    """When objects bring no new key, the fast path should not be generated again."""
+    reader = Reader(make("attrs", size=(int, 0)), THINGS)
+    generated = count_calls(monkeypatch, msgspec, "defstruct")
+    for _ in range(5):
+        reader.read(thing({"size": 1, "other": 1}))
+    assert len(generated) == 2  # before and after `other` was learned
+
+
+def test_client_class_needs_no_learning(is_fast):
+    """When the model is a client's class, even the first object with unknown keys should take the fast path."""
+    from kubernetes_asyncio.client import V1Toleration
+
+    assert is_fast(Reader(V1Toleration, THINGS), {"key": "a", "newer": 1})

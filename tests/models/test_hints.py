@@ -441,3 +441,61 @@ def test_metadata_only(library):
     assert Reader(model, THINGS, metadata_only=True).read(partial).kind == "Thing"
     with pytest.raises(ValueError, match="Thing needs it, and with metadata_only=True"):
         Reader(holder(Quantity, library), THINGS, metadata_only=True)
+
+
+# ---------------------------------------------------------------------- combinations of hints
+
+
+def test_class_that_only_resembles_a_generated_one():
+    """When a dataclass has an `attribute_map` of its own, it should still be read as a dataclass."""
+    model = holder(int, "dataclass")
+    model.attribute_map = {}
+    assert read(model, {"it": 1}).it == 1
+
+
+def test_null_in_unions_and_keys():
+    """When None is nested in a union's branch or a map's key, it should count there, and a union without it be required."""
+    maybe = alias("Maybe", pet(Literal["cat"]) | None)
+    assert read(holder(maybe | pet(Literal["dog"])), {}).it is None
+    assert problems(holder(maybe | pet(Literal["dog"])), {"it": {"type": "cow"}})[0].expected == "one of cat, dog"
+    assert read(holder(dict[typing.NewType("Name", str) | None, int]), {"it": {"a": 1}}).it == {"a": 1}
+    assert named(holder(int | str), {}) == [("it", "")]
+
+
+def test_new_type_of_a_class():
+    """When a NewType wraps a class or a leaf type, it should be read by that type's rules."""
+    assert read(holder(typing.NewType("Timeout", timedelta)), {"it": "1m"}).it == timedelta(minutes=1)
+
+
+def test_self_in_a_generic_class():
+    """When a generic class contains `Self`, the nested instance should have the same type arguments."""
+
+    @attrs.frozen
+    class Link(Generic[T]):
+        it: T
+        next: typing.Self | None = None
+
+    assert named(Link[int], {"it": 1, "next": {"it": "a"}}) == [("next.it", '"a"')]
+
+
+@attrs.frozen
+class Branch:
+    children: list[Branch | Twig]
+    type: Literal["branch"]
+
+
+@attrs.frozen
+class Twig:
+    type: Literal["twig"]
+
+
+def test_tag_of_a_class_that_is_in_its_own_union():
+    """When a class is a branch of a union inside itself, that union should still be selected by the tag."""
+    (problem,) = problems(Branch, {"type": "branch", "children": [{"type": "cow"}]})
+    assert problem.expected == "one of branch, twig"
+
+
+def test_missing_field_with_a_converter():
+    """When a converted attribute is absent, it should be missing, and be described by its type."""
+    (problem,) = problems(converted(int, round), {})
+    assert (problem.reason, problem.expected) == ("required and missing", "an integer")

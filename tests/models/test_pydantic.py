@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 from datetime import timedelta
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 
 import pytest
 
@@ -252,6 +252,7 @@ class Plain:
         ({"it": (Annotated[int, seen], 0), "node_name": (str, "")}, False),
         ({"it": (Annotated[int, seen], 0), "plain": (Plain | None, None)}, False),
         ({"it": (Annotated[int, seen], 0), "model": (make("pydantic", node_name=(str, "")) | None, None)}, True),
+        ({"it": (Annotated[int, seen], 0), "model": (pydantic.create_model("M", node_name=(str, "")), None)}, True),
         ({"it": (Annotated[int, seen], 0), "wait": (timedelta | None, None)}, False),
     ],
 )
@@ -274,3 +275,20 @@ def test_dataclass_with_a_validator_of_its_input():
             return {"size": value["old"]}
 
     assert read(Spec, {"old": 1}).size == 1
+
+
+def test_generic_dataclass():
+    """When pydantic reads a generic dataclass, its type arguments should apply."""
+    item = TypeVar("item")
+
+    @pydantic.dataclasses.dataclass
+    class Box(Generic[item]):
+        it: item = pydantic.Field(alias="value")
+
+    assert named(make("attrs", box=(Box[int], REQUIRED)), {"box": {"value": "a"}}) == [("box.value", '"a"')]
+
+
+@pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
+def test_null_under_the_name_of_an_aliased_field(setting):
+    """When a class accepts names beside aliases, null under the name should count as absent."""
+    assert read(model(int, pydantic.Field(4, alias="other"), **{setting: True}), {"it": None}).it == 4

@@ -392,3 +392,46 @@ async def test_override_of_model_dump(server):
     assert await patched_without_a_model(server, Spec(size=1)) == {"size": "1"}
     with pytest.raises(ValueError, match="negative"):
         await once(server, written_spec(Spec(size=-1)))
+
+
+# ---------------------------------------------------------------------- values that are not instances
+
+
+async def test_format_of_unchanged_values_in_an_apply(server):
+    """When an applied instance has unchanged scalars and lists, they should keep the format that the server has."""
+    spec = make("attrs", wait=(Duration, REQUIRED), waits=(list[Duration], REQUIRED), size=(int, 0))
+    stored = {"wait": "60s", "waits": ["60s"], "size": 1}
+    assert await written_back(server, spec, stored, setting(size=2), "apply") == stored | {"size": 2}
+
+
+async def test_true_in_place_of_one(server):
+    """When 1 is changed to True, that should count as a change, although Python calls them equal."""
+    spec = make("attrs", it=(Any, None), size=(int, 0))
+    found = await written_back(server, spec, {"it": 1}, setting(it=True, size=1))
+    assert found["it"] is True
+
+
+async def test_item_that_is_replaced_by_a_dict(server, caplog):
+    """When an item is replaced by a dict with another name, there should be no warning about its undeclared fields."""
+    item = make("attrs", name=(str, ""))
+    stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
+    spec = make("attrs", items=(list[item], REQUIRED))
+    found = await written_back(server, spec, stored, setting(items=[item(name="a"), {"name": "c"}]))
+    assert found["items"] == [{"name": "a", "note": 1}, {"name": "c"}]
+    assert "replaces an item" not in caplog.text
+
+
+@pytest.mark.parametrize("names", [("", "b"), (1, 2)])
+async def test_names_that_identify_nothing(server, names):
+    """When a name is empty or a number, items should be recognized by their other values, even if the name changes."""
+    item = make("attrs", name=(Any, None), size=(int, 0))
+    stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
+    spec = make("attrs", items=(list[item], REQUIRED))
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.items[1], "name", names[1] * 2))
+    assert [one.get("note") for one in found["items"]] == [0, 1]
+
+
+async def test_default_map_that_the_object_lacks(server):
+    """When a default map is changed and the object has no such map, all its entries should be written."""
+    spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
+    assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
