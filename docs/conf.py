@@ -48,7 +48,7 @@ nitpick_ignore_regex = [
     (r"py:class", r"tuple\[.*"),  # napoleon splits tuple[X, ...] at its comma
     (r"py:.*", r"(asyncio|builtins|collections|contextlib|datetime|decimal|enum|logging|os|pathlib|types|typing)\..*"),
     (r"py:.*", r"(aiohttp|attrs|attr|kubernetes_asyncio|msgspec|prometheus_client)\..*"),
-    (r"py:class", r"(Any|Self|ApiClient|CollectorRegistry|TracebackType|Path|datetime|timedelta|optional)"),
+    (r"py:class", r"(AbstractAsyncContextManager|Any|Self|ApiClient|CollectorRegistry|TracebackType|Path|datetime|timedelta|optional)"),
     (r"py:class", r"(.*\.)?(T|T_co|K|M|Json|Key|State|Reason|Verdict)"),
     (r"py:obj", r".*\.T_co"),
     (r"py:exc", r"[A-Z]\w*"),

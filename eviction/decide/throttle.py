@@ -163,10 +163,10 @@ class EvictionThrottle:
     because the first pod's rejection would otherwise lock out the other pods. With `(name, uid)` as the key, a node
     that is recreated under the same name starts without a delay.
 
-    The state is deliberately kept in memory. Losing it in a restart or a leader change costs only one immediate
-    attempt per blocked node. Storing it in an annotation would cost one write per blocked node and interval, on the
-    very API server that the throttle protects. It would also depend on the replicas' clocks agreeing, and could
-    outlive the drain. Only the start time of a drain needs to be persisted; see `Deadline`.
+    The state is deliberately kept in memory. Losing it in a restart or a leader change is cheap, because it only
+    causes one immediate attempt per blocked node. Storing it in an annotation would cost one write per blocked node
+    and interval, on the very API server that the throttle protects. It would also depend on the replicas' clocks
+    agreeing, and could outlive the drain. Only the start time of a drain needs to be persisted; see `Deadline`.
 
     A key that is no longer requested is dropped some time after its delay ends. `prune` drops such keys immediately.
 

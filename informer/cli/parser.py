@@ -23,7 +23,7 @@ _COMMANDS = """commands:
   watch   print the changes of a resource, and which objects become invalid
   drain   cordon nodes and evict their pods, like kubectl drain
 
-Only drain modifies a cluster. For a command's options, run
+Only drain changes a cluster. For a command's options, run
   %(prog)s COMMAND --help"""
 _CODES = "exit codes:\n  0 clean, 1 bad objects found, 2 could not look at the cluster, 130 interrupted"
 _WATCH_CODES = "exit codes:\n  0 --seconds elapsed, 2 could not look at the cluster, 130 interrupted"
