@@ -229,7 +229,7 @@ def _attrs_attributes(cls: Any, local_classes: Mapping[str, type]) -> list[Attri
 
 
 def _converter_input(converter: Any, hint: Any) -> tuple[Any, Callable[[Any], object] | None]:
-    """Return the type to read for an attribute, and its converter if the input has to be found by trying it."""
+    """Return the type to read for an attrs attribute, and its converter if that needs trial calls (`converters`)."""
     function = getattr(converter, "converter", converter)  # unwraps an `attrs.Converter`
     try:
         first_parameter = next(iter(inspect.signature(function).parameters))

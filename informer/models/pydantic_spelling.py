@@ -43,11 +43,11 @@ class SpellingCheck:
         self._seen_keys |= self.attributes.keys() & found.keys()
 
     def was_seen(self, key: str) -> bool:
-        """Return whether an object has had the attribute that reads `key`, under any of its aliases."""
+        """Return whether an object recorded by `note_present` had `key` or another alias of the same attribute."""
         return any(self.attributes[seen] == self.attributes.get(key) for seen in self._seen_keys)
 
     def check(self, undeclared: str) -> None:
-        """Warn once per attribute if an undeclared key resembles a declared one."""
+        """Warn once per attribute if an undeclared key resembles a declared one. See `may_be_renamed` for exceptions."""
         if self.may_be_renamed and "-" in undeclared:
             return
         key_in_other_style = self._unwarned_styles.pop(fold(undeclared), None)

@@ -130,7 +130,7 @@ class Reader(Generic[T]):
         return cls in self._classes
 
     def spellings(self, cls: type, attribute: str) -> set[str]:
-        """Return the keys under which the objects read so far have had an attribute of a class."""
+        """Return the first few keys under which objects have had an attribute, unless pydantic reads its class."""
         keys: set[str] = set()
         for (shape_cls, _), shape in self._shapes.classes.items():  # a generic class has several shapes
             if shape_cls is cls:

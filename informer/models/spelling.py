@@ -110,7 +110,7 @@ def missing_field(expected: Expected, path: Path, undeclared: Iterable[str], *, 
         expected: The valid values of the field.
         path: The path of the field. Its last step is the declared key.
         undeclared: The keys beside it that the model does not declare.
-        was_seen: Another object has had the field, so the model spells it correctly.
+        was_seen: An earlier object is known to have had the field, so the model spells it correctly.
     """
     declared = str(path[-1])
     similar = min((key for key in undeclared if _is_similar(declared, key)), default=None)
