@@ -47,7 +47,7 @@ class SpellingCheck:
         return any(self.attributes[seen] == self.attributes.get(key) for seen in self._seen_keys)
 
     def check(self, undeclared: str) -> None:
-        """Warn once per attribute if an undeclared key resembles a declared one. See `may_be_renamed` for exceptions."""
+        """Warn once per attribute if an undeclared key resembles a declared one, except as `may_be_renamed` says."""
         if self.may_be_renamed and "-" in undeclared:
             return
         key_in_other_style = self._unwarned_styles.pop(fold(undeclared), None)
