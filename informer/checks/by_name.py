@@ -57,9 +57,10 @@ class CheckOption:
 
     @classmethod
     def of(cls, kind: str, path: str, allow: Sequence[str] = ()) -> CheckOption:
-        """Create the check named `kind` for a field path. It also accepts the strings in `allow`.
+        """Create the check named `kind` for a field path. The check also accepts the strings in `allow`.
 
         Raises:
+            KeyError: `kind` is not a key of `KINDS`.
             ValueError: The path is malformed, or the kind is `enum` and `allow` is empty.
         """
         return cls(kind, of_type(path, "enum", allow=allow) if kind == "enum" else KINDS[kind](path).allowing(allow))

@@ -39,8 +39,8 @@ LIST_TYPE = "x-kubernetes-list-type"
 _PRESERVE = "x-kubernetes-preserve-unknown-fields"
 _RULES = "x-kubernetes-validations"
 _TYPE_META = ("apiVersion", "kind", "metadata")
-# The keywords that are copied to the JSON Schema unchanged. The API server rejects others, such as `$ref` and
-# `uniqueItems`.
+# The keywords that need no translation. `$ref` and `uniqueItems` are absent because the API server rejects them in a
+# CRD. `Translation._note` removes a `pattern` or `format` again if it is unsupported.
 _PLAIN = (
     *("enum", "exclusiveMaximum", "exclusiveMinimum", "format", "maximum", "maxItems", "maxLength", "maxProperties"),
     *("minimum", "minItems", "minLength", "minProperties", "multipleOf", "nullable", "pattern", "required", "type"),
@@ -87,7 +87,9 @@ _REASONS = {
 
 
 class SchemaCheck:
-    """A check that validates each object against the CRD's schema for the object's version. See `checks.schema`.
+    """A check that validates each object against the CRD's schema for the object's version.
+
+    Create it with `checks.schema`, which describes the argument and the exceptions.
 
     Attributes:
         versions: The names of the CRD's versions, with the storage version first.
@@ -111,7 +113,11 @@ class SchemaCheck:
         return f"checks.schema({self._name}: {', '.join(self._schemas)})"
 
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
-        """Yield the schema violations that the API server would report if the object were created now."""
+        """Yield the schema violations that the API server would report if the object were created now.
+
+        Neither `metadata` nor the constraints in `unjudged` are checked. If the CRD lacks the object's version, that
+        is the only problem reported.
+        """
         value = obj.to_dict()
         version = str(value.get("apiVersion", "")).rpartition("/")[2]
         schema = self._schemas.get(version) if version else next(iter(self._schemas.values()))
@@ -156,7 +162,7 @@ def _json(value: object) -> str:
 
 
 def version_schema(crd: Mapping[str, Any], version: str) -> Schema:
-    """Return the schema of one version of a CRD, or an empty mapping if there is none."""
+    """Return the schema of one version of a CRD. It is empty if the CRD lacks that version or is malformed."""
     try:
         return _read(crd)[1].get(version, {})
     except ValueError:

@@ -79,6 +79,7 @@ class FieldCheck:
 
     Raises:
         ValueError: The path is malformed, or `expected_types` contains a name that is not a JSON type.
+        TypeError: `allow` is not a collection of strings.
     """
 
     path: str
@@ -104,7 +105,11 @@ class FieldCheck:
             object.__setattr__(self, name, value)
 
     def allowing(self, words: Iterable[str]) -> FieldCheck:
-        """Return a copy of the check that also accepts the given strings and lists them in `expected`."""
+        """Return a copy of the check that also accepts the strings in `words` and lists them in `expected`.
+
+        Raises:
+            TypeError: `words` is not a collection of strings.
+        """
         words = as_words(words)
         return evolve(
             self,
@@ -145,8 +150,8 @@ class FieldCheck:
     def _in_the_way(self, parent: Found) -> Problem:
         """Return the problem of a parent that has the wrong type.
 
-        Go's errors omit lists from field paths. If the parent is a list of objects, the check's path therefore
-        probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
+        Users copy field paths from Go's errors, which omit list indexes. If the parent is a list of objects, the
+        check's path therefore probably lacks a `[*]`, so suggest that instead of a command that overwrites the list.
         """
         depth, advice = len(parent.path), ""
         if _is_list_of_objects(parent.raw):
@@ -298,6 +303,7 @@ def duration(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> 
 
     Raises:
         ValueError: The path is malformed.
+        TypeError: `allow` is not a collection of strings.
     """
     return _string_check(path, formats.duration_rule, A_DURATION, nullable).allowing(allow)
 
@@ -312,6 +318,7 @@ def quantity(path: str, *, nullable: bool = True, allow: Iterable[str] = ()) -> 
 
     Raises:
         ValueError: The path is malformed.
+        TypeError: `allow` is not a collection of strings.
     """
     return _string_check(path, formats.quantity_rule, A_QUANTITY, nullable).allowing(allow)
 
@@ -344,6 +351,7 @@ def timestamp(
 
     Raises:
         ValueError: The path is malformed, or `go_type` is unknown.
+        TypeError: `allow` is not a collection of strings.
     """
     if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type is {go_type!r}; it must be 'Time' or 'MicroTime'")
@@ -358,9 +366,10 @@ def _string_check(path: str, rule: fields.ValueValidator, expected: str, nullabl
 def schema(crd: Mapping[str, Any]) -> SchemaCheck:
     """Return a check that validates whole objects against a CRD's schema, to find stored objects that violate it.
 
-    Like the API server on a write, the check first prunes unknown fields and applies defaults. It does not evaluate
-    CEL rules, and lists them in its attribute `unjudged`. It decodes every object, which takes about a millisecond
-    for a large one, so it suits scans better than busy informers.
+    Like the API server on a write, the check first prunes unknown fields and applies defaults. It does not validate
+    `metadata`. It also skips CEL rules and unsupported patterns and formats, and lists those in its attribute
+    `unjudged`. It decodes every object, which takes about a millisecond for a large one, so it suits scans better
+    than busy informers.
 
     Args:
         crd: The CustomResourceDefinition (`apiextensions.k8s.io/v1`) as a dict, from a YAML file or the API server.

@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 
 from informer.checks.formats import duration_problem
 
-# Formats that the API server validates but this module does not. Both ignore formats that the server does not know.
+# Formats that the API server validates but this module does not. A format that the API server does not know is not
+# listed, because the server ignores it too.
 UNJUDGED = frozenset(
     {"bsonobjectid", "creditcard", "email", "hexcolor", "hostname", "isbn", "isbn10", "isbn13", "rgbcolor", "ssn"}
     | {"k8s-long-name", "k8s-short-name"}

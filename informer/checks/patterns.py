@@ -2,7 +2,8 @@
 
 Python's `re` backtracks. For a pattern such as `^([-a-z0-9]+[.]?)+$` from Cilium's CRDs, it tries 2ⁿ ways to match a
 name of n letters before it fails. This module follows all alternatives at once by tracking the set of positions that
-have been reached in the string.
+have been reached in the string. It still uses `re` for a short string, for a pattern without a repeated group, and
+for a pattern with an unsupported feature such as inline flags.
 """
 
 from __future__ import annotations

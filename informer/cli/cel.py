@@ -1,9 +1,9 @@
 """Translates a check into a CEL expression, with which the API server can reject an invalid object on write.
 
-An expression first matches a regular expression, and then calls CEL's parser, which is Go's, for the remaining cases
-such as a duration of 300 years or February 30. The parser alone would not do, because it raises an error for invalid
-input. Validation ratcheting lets an already invalid object be updated if a rule is false, but not if the rule raises
-an error (observed on Kubernetes 1.36).
+For a duration or timestamp, the expression first matches a regular expression. It then calls CEL's parser, which is
+Go's, for the remaining cases such as a duration of 300 years or February 30. The parser alone would not do, because
+it raises an error for invalid input. Validation ratcheting lets an already invalid object be updated if a rule is
+false, but not if the rule raises an error (observed on Kubernetes 1.36).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def expression(
 ) -> str:
     """Return a CEL condition that is true if every value at a field path passes a check.
 
-    Absent and null values pass, except for the kind `required`.
+    Absent and null values pass, except that the kind `required` rejects both and the kind `absent` rejects null.
 
     Args:
         base: The CEL expression for the value at which the path starts.

@@ -96,7 +96,8 @@ def by_schema(crd: Mapping[str, Any], resource: Resource) -> SchemaCheck:
     """Return a check that validates objects against a CRD's schema.
 
     Raises:
-        CommandError: The CRD has no schema for the resource's version, or the `schema` extra is not installed.
+        CommandError: The CRD is malformed or has no schema for the resource's version, or the `schema` extra is
+            not installed.
     """
     try:
         check = checks.schema(crd)

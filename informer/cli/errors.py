@@ -1,4 +1,4 @@
-"""Formats the command line's error messages. Each is one line that ends with what to try next."""
+"""Formats the command line's error messages. Each is one line, which usually ends with what to try next."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def one_line(text: object) -> str:
 
 
 def explain(error: ApiError, server: str) -> str:
-    """Return an API error with advice on what to do. `server` is the result of `cluster_name`."""
+    """Format an API error, with advice if it is a common one. `server` is the result of `cluster_name`."""
     answer = one_line(error) + (f", says {server}" if error.status else "")
     match error.status:
         case 401:

@@ -192,7 +192,10 @@ def _timeout(text: str) -> float:
 
 
 def parse(arguments: list[str] | None) -> argparse.Namespace:
-    """Parse the arguments, and exit with code 2 if they are invalid or contradict each other."""
+    """Parse the arguments, and exit with code 2 if they are invalid or contradict each other.
+
+    For `--version`, `--help` or no command, print the version or the help and exit with code 0.
+    """
     called = Path(sys.argv[0]).name
     whole = parser(called if arguments is None and not called.endswith((".py", "-c")) else _MODULE)
     options, rest = whole.parse_known_args(drain_options.for_argparse(sys.argv[1:] if arguments is None else arguments))

@@ -93,13 +93,14 @@ def _advice(entries: Iterable[QuarantinedObject], style: Style) -> Iterable[str]
 
 
 def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
-    """Return the heading of the patch commands.
+    """Return the heading of the patch commands, which tells the user to set the shell variables that they read.
 
-    It shows no example value, because a duration such as `10m` would also be accepted as a size of 0.01 bytes.
+    It shows no example value, because a user might paste it into a field of another type. The duration `10m` is also
+    a valid quantity, which means 0.01.
     """
     names = list(dict.fromkeys(name for entry in bad for name in fix_commands.variables(entry)))
     values = " ".join(f"{name}=...;" for name in names[:3])
-    # Otherwise the next command would silently reuse the value.
+    # Without `unset`, the next command would silently reuse the value.
     again = f", with `unset {' '.join(names)}` before the next one" if several else ""
     return f"To fix them, put the right value in front, as in {values} and run{again}:"
 

@@ -1,8 +1,10 @@
 """`scan --print-rules`, which prints validation rules that make the API server enforce the checks on write.
 
 The rules come in two forms: for the CRD's schema, and as a ValidatingAdmissionPolicy for users who do not own the
-CRD. Both allow an update of an already invalid object if the invalid field is unchanged (the CRD's rules from
-Kubernetes 1.30). Otherwise nobody could label the object or remove its finalizer.
+CRD. Both allow an update of an already invalid object if the invalid field is unchanged. Otherwise nobody could
+label
+the object or remove its finalizer. The CRD's rules allow this only from Kubernetes 1.30. For a path with `[*]`, the
+policy requires the whole list or map to be unchanged.
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ class Rules:
         patch: The same additions as a JSON patch for the current CRD.
         policy: The ValidatingAdmissionPolicy.
         binding: The ValidatingAdmissionPolicyBinding that enforces the policy.
-        notes: Explanations for the checks that lack a rule in either form.
-        needs: The oldest Kubernetes version that supports each form.
+        notes: For each check that gets no rule in the CRD, or no rule at all, the reason.
+        needs: The oldest Kubernetes version that supports each form, under the keys `crd` and `policy`.
     """
 
     crd: Mapping[str, Any]
@@ -132,7 +134,7 @@ def _for_policy(one: CheckOption, schema: Mapping[str, Any]) -> str:
     # Unlike a CRD's rules, a policy has no validation ratcheting, so add a condition that allows an unchanged field.
     conditions, places = ["request.operation == 'UPDATE'"], []
     steps = [*takewhile(lambda step: step is not None, one.check.steps)]
-    # For a required field, allow any update of an object that already lacked the field.
+    # For a required field outside of any list or map, allow every update of an object that already lacked the field.
     missing = one.check.required and len(steps) == len(one.check.steps)
     for place in ("oldObject",) if missing else ("object", "oldObject"):
         for step in steps:

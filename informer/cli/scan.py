@@ -21,10 +21,12 @@ from informer.listerwatcher.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Run the scan, or print the rules for `--print-rules`. Return 1 if any object is invalid, and otherwise 0.
+    """Run the scan, or print the rules for `--print-rules`.
+
+    Return 1 if an object is invalid, has no usable key or cannot be read by the API server, and otherwise 0.
 
     Raises:
-        CommandError: The objects could not be listed.
+        CommandError: An option cannot be resolved, the objects could not be listed, or no rule could be built.
     """
     model = None if options.model is None else find_model(options.model)
     async with open_scope(options, verb="list") as scope:

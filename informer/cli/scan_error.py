@@ -39,10 +39,14 @@ from informer.listerwatcher.storage_errors import is_storage_error
 
 
 async def run(options: argparse.Namespace) -> int:
-    """Run the search. Return 1 if an object is invalid, 2 if none is but the search was incomplete, and otherwise 0.
+    """Run the search, and return the exit code.
+
+    The code is 1 if an object is invalid or has no usable key, and otherwise 2 if the search was incomplete. In all
+    other cases it is 0, even if objects are reported as possible causes.
 
     Raises:
-        CommandError: The input has no recognized error, or nothing could be listed.
+        CommandError: The input has no recognized error, nothing could be listed, or a request that the whole search
+            depends on failed.
     """
     log = _read(options.error)
     async with connect(options.kubeconfig, options.context) as api:
@@ -267,7 +271,11 @@ def _table(log: Log, search: _Search, style: render.Style) -> Iterator[str]:
 
 
 def _as_dict(log: Log, search: _Search, context: str | None, server: str) -> Mapping[str, Any]:
-    """Return the JSON report. `resource` and `kind` are None unless one resource was searched or has invalid objects."""
+    """Return the JSON report.
+
+    `resource` and `kind` name the only resource that was searched, or the only one with invalid objects. If there is
+    no such resource, they are None.
+    """
     subjects = [found for found in search.found if found.report.bad] or search.found
     report = render.as_dict(
         search.total, subjects[0].resource, search.options.namespace, context=context, server=server

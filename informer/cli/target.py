@@ -65,7 +65,7 @@ class ScanScope:
         """Print to stderr why no object may have been found, since a misspelled namespace also gives an empty list.
 
         This tries to get the namespace. If the user lacks permission or the server has no namespaces, the note is
-        less specific.
+        less specific. Nothing is printed if all namespaces were read, or if the namespace given with `-n` exists.
         """
         if self.namespace is None:
             return

@@ -121,7 +121,11 @@ class Search:
             raise _GaveUpError(f"it fails for all {count} objects, so look at the conversion webhook first")
 
     async def _narrow(self, readable: Resource, token: str, keys: Sequence[str]) -> None:
-        """Bisect the objects `keys`, which follow a continue token. A token is valid for all versions of a resource."""
+        """Find the objects among `keys` that fail conversion, by bisecting with LIST requests in the failing version.
+
+        `token` is the continue token of the page that starts with `keys`. It comes from a list of the version
+        `readable`, but a token is valid for all versions of a resource.
+        """
         if len(keys) <= _ONE_BY_ONE:
             for key in keys:
                 await self._get(readable, key)
@@ -148,7 +152,11 @@ class Search:
     # ------------------------------------------------------------------ objects that no version can list
 
     async def _walk(self) -> None:
-        """List all objects, skipping each one that an error names. An error without a name ends the search."""
+        """List all objects, recording and skipping each one that an error names.
+
+        If an error names no object, halve the page size. The search ends if a page of one object still fails that
+        way.
+        """
         token, limit, last = "", _PAGE_SIZE, ""
         while True:
             answer = await self._try_list(token, limit)

@@ -82,7 +82,11 @@ class Clues:
 
     @property
     def types(self) -> frozenset[str]:
-        """The JSON types that the value can have, or empty for any. A custom decoder may read a number as a string."""
+        """The JSON types that the value can have, or empty for any type.
+
+        A duration or timestamp may also be a number, because a custom decoder may parse a number's digits as a
+        string.
+        """
         digits = self.fault in {"duration", "timestamp"}
         return frozenset({self.found, "number"} if digits else {self.found} - {""})
 
@@ -107,7 +111,7 @@ class Clues:
         )
 
     def understood(self) -> Mapping[str, Any]:
-        """Return the kind, fault, value and trail as printable strings, with None for those that are unknown."""
+        """Return the kind, fault, value and field path (`trail`) as printable strings, with None for unknown ones."""
         value = json.dumps(self.value) if self.found == "string" else self.value
         return {
             "kind": excerpt(self.kind or self.controller) or None,

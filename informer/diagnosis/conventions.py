@@ -1,4 +1,7 @@
-"""Infers a field's likely type from its name and its schema, based on common conventions of Kubernetes APIs."""
+"""Infers a field's likely type from its name and its schema, based on common conventions of Kubernetes APIs.
+
+The argument `fault` is the type that the decoder expected, named like a kind of `--check`, such as `duration`.
+"""
 
 from __future__ import annotations
 

@@ -3,8 +3,9 @@
 Go's errors say little, so a valid value may match an error as well as the invalid one does. A value is reported as
 invalid only if both of these questions have a certain answer:
 
-1. If the error is about this resource, is it about this field (`_Case.verdict`)? A complete field path settles that.
-   Otherwise each other sign is worth a point, and two points are required.
+1. If the error is about this resource, is it about this field (`_Case.verdict`)? A complete field path usually
+   settles that. Otherwise each sign, such as the field's name or its schema, is worth a point. Two points suffice,
+   unless a valid value could show the same signs. A null where none belongs needs no points.
 2. Is the error about this resource (`Evidence._is_this_kind`)? The log or the user can settle that. Otherwise the
    object needs stronger evidence than a matching value.
 
@@ -50,8 +51,8 @@ class About(Enum):
 
     THIS_KIND = auto()  # The log or the user names this resource.
     THIS_NAME = auto()  # The name matches, but several API groups have it or the version differs.
-    ANY_KIND = auto()
-    ANOTHER_KIND = auto()
+    ANY_KIND = auto()  # Nothing links the error to this resource, and the error itself names no kind.
+    ANOTHER_KIND = auto()  # The error names a different kind.
 
 
 @frozen
@@ -87,7 +88,11 @@ class Evidence:
         return Finding(verdict, place.steps, option if finds_again else None, self.suspects.check, types)
 
     def _is_this_kind(self, case: _Case) -> bool:
-        """Return whether the error is about this resource, or the value violates its own CRD in any case."""
+        """Return whether the error can be attributed to this resource.
+
+        If neither the log nor the user settles the kind, this takes strong evidence, such as a value that violates
+        the resource's own CRD or a long field path that matches.
+        """
         clues, place = case.clues, case.place
         if self.about in {About.THIS_KIND, About.ANOTHER_KIND}:
             return self.about is About.THIS_KIND
@@ -256,9 +261,7 @@ class _Case:
         return len(names) > 1 and conventions.is_type_of(clues.struct, names[-2])
 
     def may_be_either(self) -> bool:
-        """Return whether the error is about a string instead of a number, or the reverse, in a field that may take
-        both.
-        """
+        """Return whether the error confuses a string and a number in a field that often accepts both, like `port`."""
         confused = self.clues.fault in {"string", "number", *RANGES} and self.clues.found in {"", "string", "number"}
         return confused and all(conventions.may_be_text_or_number(self.place.steps, value) for value in self.values)
 
@@ -279,14 +282,21 @@ class _Case:
         )
 
     def peers_agree(self) -> bool:
-        """Return whether most objects have a value in this field that the decoder would accept."""
+        """Return whether values that the decoder would accept prevail in this field among the sampled objects.
+
+        There must be at least one object with an accepted value, and at least as many as have a rejected value. If
+        the error quotes the whole string, objects with that string are not counted, and a tie is not enough.
+        """
         peers = self.peers
         if self.clues.of_text and self.clues.exact_value:
             return peers.right > peers.other
         return peers.right >= max(1, peers.alike + peers.other)
 
     def _is_refused(self) -> bool:
-        """Return whether the check for the fault rejects the values too. Protobuf rejects `5m`, but Go accepts it."""
+        """Return whether this library's check for the expected type rejects the values too.
+
+        It may not, because decoders differ: protobuf rejects the duration `5m`, but Go's `time` package accepts it.
+        """
         return all(CheckOption.of(self.clues.fault, "spec").check.judge(value) for value in self.values)
 
     def _is_lone_null(self) -> bool:

@@ -49,7 +49,10 @@ def resolve(errors: Iterable[Clues], kinds: Sequence[Kind]) -> list[Clues]:
 
 
 def _with_kind(clues: Clues, words: frozenset[str], kinds: Sequence[Kind]) -> Clues | None:
-    """Return the error with the kind that one record names, or None if the record names none or several."""
+    """Return the error with the kind that one record names, or None if the record names none or several.
+
+    A kind that is only named by its plural, without a group, is stored as `controller` instead of `kind`.
+    """
     unnamed = evolve(clues, kind="", version="", group="")
     # A list kind comes first because it is usually part of a logged response, whose objects may name other resources.
     if lists := {kind.kind for kind in kinds if f"{kind.kind}List" in words}:

@@ -55,7 +55,10 @@ class Peers:
 
     @property
     def usual(self) -> bool:
-        """Whether several objects have unexpected values and none has an accepted one, so the field has another type."""
+        """Whether several objects have a value that the decoder would reject, and none has an accepted value.
+
+        Such values are then probably normal for this field, and the error is about another field.
+        """
         return not self.right and self.alike + self.other > 1
 
     def _sort(self, raw: bytes, steps: Steps, suspects: Suspects) -> str:

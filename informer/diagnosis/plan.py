@@ -30,10 +30,10 @@ class Plan:
 
     @classmethod
     def for_cluster(cls, errors: Sequence[Clues], kinds: Sequence[Kind]) -> Plan:
-        """Assign each error to the resource of its kind.
+        """Assign each error to the resources of its kind.
 
-        If the cluster has no such kind, assign it to all custom resources, because a Go type may be named
-        differently from its kind.
+        If the error names no kind, assign it to all custom resources. Do the same if the cluster lacks the kind,
+        because a Go type may be named differently from its kind.
         """
         plan = cls()
         for clues in errors:

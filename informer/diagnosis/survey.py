@@ -2,7 +2,8 @@
 
 1. During a first scan, a `Survey` collects the suspect fields and a sample of objects.
 2. `Survey.judge` gives each field a verdict.
-3. `diagnose` scans the collected objects again to report the values in the invalid and the doubtful fields.
+3. `diagnose` scans the collected objects again to report the values in the invalid and the doubtful fields. If more
+   objects are invalid than were collected, it lists the resource again instead.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from informer.diagnosis.findings import DOUBTS, Finding, Verdict
 from informer.diagnosis.suspects import Stance, SuspectField, Suspects, Trail, schema_of, values_at
 from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, Page, WatchOptions
 
-# These limits keep fewer objects in memory than one LIST page of 500.
+# With these limits, the search for one error keeps fewer objects in memory than one LIST page of 500.
 _SAMPLE = 100
 _EXAMPLES = 20  # Per suspect field.
 _KEPT = 300
@@ -119,7 +120,11 @@ class Survey:
         )
 
     def _offer(self, obj: KubeObject) -> None:
-        """Keep a uniform sample of the objects that may have the field, using reservoir sampling."""
+        """Keep a random sample of the objects that may have the field, using reservoir sampling.
+
+        If the error is about a missing field and lacks its whole path, also note where sampled objects have that
+        field.
+        """
         slot = self._seen if self._seen < _SAMPLE else int(self._random.random() * (self._seen + 1))
         if slot >= _SAMPLE:
             self._seen += 1

@@ -52,7 +52,7 @@ class Trail(Enum):
     NONE = auto()  # The error has no path, or its path says nothing about this value.
     END = auto()  # The error's path matches only the end of the field's path.
     LOOSE = auto()  # It matches from the root, but the error could also mean a parent or a child of this value.
-    EXACT = auto()
+    EXACT = auto()  # It matches the field's whole path.
 
 
 class Stance(Enum):
@@ -66,7 +66,8 @@ class Stance(Enum):
 class SuspectField(NamedTuple):
     """A field path whose values match an error, across all objects. None in `steps` stands for `[*]`.
 
-    Values at the same path are judged separately if they differ in `trail` or `stance`.
+    `trail` is how well the path matches the error's path, and `stance` is what the schema says about the values.
+    Values at the same path are judged separately if they differ in either.
     """
 
     steps: Steps
@@ -107,10 +108,13 @@ def schema_of(schema: Schema, steps: Steps) -> Schema:
 class Suspects:
     """Finds the values that match one error in the objects of one resource.
 
+    `apiVersion`, `kind` and `metadata` are not searched, because the API server validates them.
+
     Attributes:
         clues: The clues from the error.
         schema: The resource's schema, or empty if it is unknown.
-        check: The check that corresponds to the error, or None if there is none.
+        check: The check for the type that the decoder expected, used only to judge single values. It is None if that
+            type is unknown or an enum, or if the error is about a missing or unknown field.
     """
 
     def __init__(self, clues: Clues, schema: Schema) -> None:
@@ -215,8 +219,9 @@ class Suspects:
         )
 
     def _may_hold_it(self, raw: bytes, stance: Stance) -> bool:
-        """Return whether a list or map may be valid and only contain the invalid value. Go prints the same path for
-        both.
+        """Return whether a list or map may itself be valid, and merely contain the invalid value.
+
+        Go's error has the same field path in both cases.
         """
         if raw[:1] not in b"{[" or self.clues.complete or self.clues.fault == "absent":
             return False
@@ -296,7 +301,10 @@ class Suspects:
 
 
 def text_stance(schema: Schema, text: str) -> Stance:
-    """Return what the schema says about a string. It is only expected (`ASKS`) if an enum or a full match allows it."""
+    """Return what the schema says about a string.
+
+    The string is expected (`ASKS`) only if the schema's enum lists it or its pattern matches the whole string.
+    """
     if "enum" in schema:
         return Stance.ASKS if text in schema["enum"] else Stance.REFUSES
     if openapi_formats.problem(schema.get("format", ""), text, "string"):

@@ -24,7 +24,8 @@ class FakeCluster:
     """An in-memory object store that follows the API server's rules for resource versions, finalizers and status.
 
     `FakeApiServer` is a `FakeCluster` that also serves its objects over HTTP, and `FakeListerWatcher` reads from a
-    `FakeCluster` directly. Methods that take a resource raise `LookupError` if the resource has not been added.
+    `FakeCluster` directly. Methods that take a resource raise `LookupError` if the resource has not been added,
+    and those that address one object raise `ValueError` if a namespace is given for a cluster-scoped resource.
 
     Args:
         resources: The resources that exist initially. Add more later with `add_resource`.
@@ -65,8 +66,9 @@ class FakeCluster:
                 resource behaves as in Kubernetes, and a custom resource does not have the subresource.
             typed_items: Whether the items in a LIST response of a built-in resource include `kind` and `apiVersion`,
                 which Kubernetes omits (kubernetes#3030). The items of a custom resource always include them.
-            validate: Called with each object that is about to be created or changed, except by `put_raw`. It yields
-                a `(field path, message)` pair for each problem, and the write is then rejected with 422.
+            validate: Called with each object that is about to be created or changed, except by `put_raw` or a
+                deletion. It yields a `(field path, message)` pair for each problem, and the write is then rejected
+                with 422.
 
         Raises:
             ValueError: The resource is already served.
@@ -173,11 +175,11 @@ class FakeCluster:
 
     @property
     def finish_deletions(self) -> bool:
-        """Whether an orphaning or foreground deletion completes immediately. The default is True.
+        """Whether the garbage collector's finalizer is removed immediately after a deletion. The default is True.
 
-        Such a deletion adds the finalizer `orphan` or `foregroundDeletion`, which the garbage collector of a real
-        cluster removes later. Set this to False to keep the finalizer until the test removes it. There is no garbage
-        collector here, so dependents are never changed in either case.
+        An orphaning or foreground deletion adds the finalizer `orphan` or `foregroundDeletion`, which the garbage
+        collector of a real cluster removes later. Set this to False to keep the finalizer until the test removes it.
+        There is no garbage collector here, so dependents are never changed in either case.
         """
         return self._objects.finish_deletions
 
@@ -195,6 +197,7 @@ class FakeCluster:
 
         Raises:
             StatusError: The object does not exist (404).
+            ValueError: `put_raw` stored bytes that are not valid JSON.
         """
         served = self._find(resource)
         return served.get(self._key(served, name, namespace)).copy()

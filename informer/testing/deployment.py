@@ -55,7 +55,7 @@ class FakeDeployment:
         Args:
             operate: Your operator. It receives a `Manager`, enters it with `async with`, adds informers and
                 controllers, and awaits `manager.run()`.
-            resources: The resources to add to the server. Leases and Events are added automatically.
+            resources: The resources to add to the server. Do not include Leases and Events, which are always added.
             replicas: The number of replicas.
             name: The name of each `Manager`, which is also the name of the Lease.
 
@@ -63,7 +63,7 @@ class FakeDeployment:
             The `Manager` of the leader.
 
         Raises:
-            ValueError: The server already serves one of the resources.
+            ValueError: The server already serves one of the resources, or Leases or Events.
             TimeoutError: No replica became the leader within 300 seconds, or every replica returned.
         """
         self._name = name

@@ -41,6 +41,10 @@ class FakeEvictions:
     `disruptionsAllowed` is decremented and the pod is deleted. Nothing else updates a PDB's status, so the test has
     to do that.
 
+    As in Kubernetes, PDBs are not consulted for a pod that is Pending, Succeeded, Failed or already terminating. For
+    any other pod, the eviction fails with 500 if several PDBs select it. A pod that is not ready is evicted without
+    using up a disruption if its PDB has the policy `AlwaysAllow`, or if `currentHealthy >= desiredHealthy > 0`.
+
     There is no kubelet, so an evicted pod disappears immediately unless it has a finalizer. A pod without
     `status.conditions` counts as ready.
 

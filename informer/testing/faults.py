@@ -212,9 +212,12 @@ def _lines(data: bytes) -> list[bytes]:
 class Cut:
     """Handles the request normally, but truncates the response body.
 
+    If the body is too short to reach the cut, the response ends normally.
+
     Attributes:
         after_bytes: The number of bytes to send before the cut.
-        after_lines: The number of complete lines to send before the cut. In a watch, each line is one event.
+        after_lines: The number of complete lines to send before the cut. In a watch, each line is one event. If both
+            limits are given, the first that is reached applies.
         then: How the response ends at the cut.
     """
 

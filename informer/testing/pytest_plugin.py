@@ -97,7 +97,8 @@ def fake_source() -> MakesSources:
     """Provide a function that creates a `FakeListerWatcher`, as in `fake_source(PODS, namespace="shop")`.
 
     All sources of one test share a `FakeCluster`, so two sources for the same resource see the same objects. Pass
-    `cluster=fake_api_server` to use that server's objects instead.
+    `cluster=fake_api_server` to use that server's objects instead. The resource is added to the cluster or server if
+    it is missing.
     """
     shared = FakeCluster()
 

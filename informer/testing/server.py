@@ -148,6 +148,9 @@ class FakeApiServer(FakeCluster):
 
         Args:
             token: A bearer token to send with each request. It is only checked if `tokens` is set.
+
+        Raises:
+            RuntimeError: The server has no port yet because it has not been started.
         """
         from kubernetes_asyncio.client import ApiClient, Configuration  # noqa: PLC0415  # slow import: 0.3 s, 72 MB
 
@@ -169,6 +172,9 @@ class FakeApiServer(FakeCluster):
 
         Returns:
             The path of the file.
+
+        Raises:
+            RuntimeError: The server has no port yet because it has not been started.
         """
         user = {} if token is None else {"token": token}
         config = {
@@ -266,9 +272,9 @@ class FakeApiServer(FakeCluster):
         """Reject requests for a resource with 403 Forbidden, as RBAC would, until `allow` is called.
 
         Args:
-            resource: The resource to deny access to.
+            resource: The resource to deny access to. Its subresources are denied as well.
             *verbs: The RBAC verbs to deny, such as `"list"` and `"watch"`. If none is given, all verbs are denied.
-            namespace: If given, only requests for this namespace are denied.
+            namespace: If given, only requests for this namespace are denied, and not those across all namespaces.
         """
         self._router.forbid(resource, verbs, namespace)
 

@@ -72,7 +72,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Freeze the clock inside a `with` block.
 
         Use this while waiting for work that the loop does not know about, such as a subprocess or a plain thread.
-        Otherwise the clock would jump ahead, and timeouts would expire before that work has finished.
+        Otherwise the clock would jump ahead, and timeouts would expire before that work has finished. As for an
+        executor job, the loop raises `DeadlockError` if nothing happens for `job_limit` real seconds.
         """
         self._jobs += 1
         try:
@@ -83,7 +84,11 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def run_in_executor(  # type: ignore[override]  # typeshed spells the same signature with TypeVarTuple
         self, executor: concurrent.futures.Executor | None, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
-        """Run a function in an executor, and freeze the clock until it returns, even if its future is cancelled."""
+        """Run a function in an executor, and return a future for its result.
+
+        Unless `wait_for_threads` is False, the clock is frozen until the function returns, even if the future is
+        cancelled.
+        """
         if executor is None:
             if self._executor is None:
                 self._executor = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="virtual-time")
@@ -207,7 +212,8 @@ def run(coro: Coroutine[Any, Any, T], *, debug: bool | None = None) -> T:
         The coroutine's result.
 
     Raises:
-        DeadlockError: All tasks are waiting for something that cannot happen.
+        DeadlockError: All tasks are waiting for something that cannot happen, or nothing has happened for 60 real
+            seconds while an executor job is running.
     """
     with asyncio.Runner(loop_factory=VirtualTimeLoop, debug=debug) as runner:
         return runner.run(coro)

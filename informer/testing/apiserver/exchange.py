@@ -167,7 +167,7 @@ class Exchange:
         """Send a complete JSON response, formatted as the API server would format it.
 
         The body is indented for `?pretty=true`, curl, Wget and browsers, and otherwise ends with a newline. A body
-        above 128 KiB is compressed if the client accepts gzip.
+        above 128 KiB is compressed if the client accepts gzip and there are no `filters`.
 
         Args:
             status: The HTTP status code.

@@ -277,7 +277,7 @@ def _remove(value: Any, path: Path, *, typed: bool, top: bool = True) -> None:
     """Remove the field at a path, unless it still contains other fields.
 
     As on a real server, a parent that becomes empty is dropped from a typed object, and becomes null in a custom
-    resource.
+    resource. A top-level parent such as `spec` is left to the caller.
     """
     element, rest = path[0], path[1:]
     if isinstance(value, list):

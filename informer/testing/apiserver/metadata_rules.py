@@ -109,7 +109,10 @@ def decoded(meta: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def malformed(meta: Mapping[str, Any]) -> Iterator[Cause]:
-    """Yield the errors in labels, annotations, owners and finalizers that apply even to a test's direct writes."""
+    """Yield the errors in labels, annotations, owners and finalizers that are rejected in every write.
+
+    Unlike the rules of `for_clients`, these also apply when a test writes through a `FakeCluster` method.
+    """
     for key, value in (meta.get("labels") or {}).items():
         yield from (invalid("labels", key, error) for error in _qualified_name(key))
         yield from (invalid("labels", value, error) for error in (_WORD.errors(value) if value else ()))
@@ -126,7 +129,10 @@ def malformed(meta: Mapping[str, Any]) -> Iterator[Cause]:
 
 
 def for_clients(meta: Mapping[str, Any], *, finalizers_need_domain: bool) -> Iterator[Cause]:
-    """Yield the errors that apply only to HTTP clients. A test's direct writes may be incomplete or oversized."""
+    """Yield the errors that are rejected only in HTTP requests.
+
+    Through a `FakeCluster` method, a test may store incomplete owner references or oversized annotations.
+    """
     annotations = meta.get("annotations") or {}
     if sum(_size(key) + _size(value or "") for key, value in annotations.items()) > _MAX_ANNOTATIONS_BYTES:
         yield "metadata.annotations", "Too long", f"may not be more than {_MAX_ANNOTATIONS_BYTES} bytes"

@@ -114,8 +114,9 @@ class Served:
         return Stored(key, version, whole if self.typed_items else item, whole)
 
     def list_body(self, meta: Mapping[str, Any], items: Iterable[bytes]) -> bytes:
-        """Encode a LIST response. `kind` and `metadata` precede the items of a built-in kind, and otherwise follow
-        them.
+        """Encode a LIST response.
+
+        `kind` and `metadata` precede the items for a built-in kind, and follow them for a custom resource.
         """
         head = {"kind": f"{self.kind}List", "apiVersion": self.api_version, "metadata": meta}
         joined = b'"items":[' + b",".join(items) + b"]"
@@ -299,7 +300,11 @@ class Objects:
 
     @staticmethod
     def _replaced(served: Served, before: Object, obj: Mapping[str, Any], options: WriteOptions) -> Object:
-        """Return the object after a write. A status write changes only `status`, and other HTTP writes preserve it."""
+        """Return the object after a write.
+
+        A write to the status subresource changes only `status`. If the kind has that subresource, other HTTP writes
+        leave `status` unchanged.
+        """
         if options.subresource == "status":
             status = {"status": encoding.copy(obj["status"])} if obj.get("status") is not None else {}
             rest = {name: value for name, value in before.items() if name != "status"}
@@ -335,7 +340,11 @@ class Objects:
         preconditions: Mapping[str, str] | None = None,
         dry_run: bool = False,
     ) -> tuple[bool, Stored]:
-        """Delete an object or mark it for deletion. Return whether it was removed immediately, and its last state."""
+        """Delete an object or mark it for deletion. Return whether it was removed, and its state for the response.
+
+        An orphaning or foreground deletion counts as only marked, even if `finish_deletions` then removes the
+        object.
+        """
         old = served.get(key)
         self._check_preconditions(served, old, preconditions or {})
         finalizers = had = old.metadata.get("finalizers") or []
@@ -500,7 +509,8 @@ class Objects:
 
     @staticmethod
     def _validate(served: Served, name: str, old_meta: Mapping[str, Any], new: Object, options: WriteOptions) -> None:
-        # Only errors that this write introduces count, so that an invalid object stored by a test can still be updated.
+        # Errors in the metadata only count if this write introduces them, so that an object that a test has stored with
+        # invalid metadata can still be updated.
         known = _metadata_errors(served, old_meta, options)
         causes = [cause for cause in _metadata_errors(served, new["metadata"], options) if cause not in known]
         if served.built_in and not options.direct and not options.subresource:
@@ -537,7 +547,11 @@ def _spec(obj: Object) -> Object:
 
 
 def _managed_fields(before: Object, new: Object, options: WriteOptions) -> list[Object]:
-    """Choose an update's initial `managedFields`. A body without any keeps the old entries, and `[{}]` clears them."""
+    """Choose the `managedFields` from which an update starts.
+
+    `[{}]` in the body clears them. Other entries in the body replace the old ones, unless they are malformed or the
+    write is to a subresource.
+    """
     given = new["metadata"].get("managedFields")
     if given == [{}]:
         return []
@@ -547,7 +561,7 @@ def _managed_fields(before: Object, new: Object, options: WriteOptions) -> list[
 
 
 def _content(served: Served, obj: Object) -> Object:
-    """Normalize an object for no-op detection: a write is skipped if the result is equal before and after it."""
+    """Normalize an object for comparison. A write is a no-op if the old and the new object are equal in this form."""
     meta = {
         name: value
         for name, value in obj["metadata"].items()

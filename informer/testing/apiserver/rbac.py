@@ -23,7 +23,8 @@ def role(
     for_manager: bool,
 ) -> str:
     """Return a ClusterRole as YAML, or a Role if `namespace` is given. `plurals` maps (group, kind) to the plural."""
-    # A Manager records an Event for each invalid object. Few tests have such an object, so always grant the permission.
+    # A Manager records an Event for each invalid object. Few tests have such an object, so a program that uses a
+    # Manager gets the permission even if it recorded no Event.
     verbs: dict[tuple[str, str], set[str]] = {("", "events"): {"create", "patch"}} if for_manager else {}
     for request in requests:
         if not request.verb:

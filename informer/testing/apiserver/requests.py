@@ -56,7 +56,10 @@ class RecordedRequest:
     def read(
         cls, method: str, raw_path: str, query: Mapping[str, str], headers: Mapping[str, str], time: float, body: bytes
     ) -> RecordedRequest:
-        """Parse an HTTP request. If its path names no resource, `verb` and the resource's attributes stay empty."""
+        """Parse an HTTP request. The server calls this for each request that it receives.
+
+        If the path names no resource, `verb` and the resource's attributes stay empty.
+        """
         shown = {name.lower(): value for name, value in headers.items() if name.lower() not in _SECRET_HEADERS}
         record = cls(method, unquote(raw_path), dict(query), shown, time, body)
         parts = [unquote(part) for part in raw_path.strip("/").split("/")]

@@ -27,13 +27,13 @@ class WatchRules:
     """The settings of a server's watches, available as `server.watch_rules`. Change them before a watch starts.
 
     Attributes:
-        bookmark_period: Seconds between bookmarks, or None to send no periodic bookmarks.
+        bookmark_period: Seconds between bookmarks, or None to send neither periodic bookmarks nor the last one.
         final_bookmark: The last bookmark is sent this many seconds before the watch times out.
         streaming_lists: `marked` ends the initial events with an annotated bookmark, as Kubernetes does since 1.32.
             `unmarked` omits that bookmark, like an intermediary that loses it (kubernetes#139716). `refused` rejects
             streaming lists, like an older server.
-        expired_in_stream: Whether an expired resource version gets a 200 response with an ERROR event, as from a
-            server with a watch cache. Otherwise it gets HTTP 410.
+        expired_in_stream: Whether a watch that starts from an expired resource version gets a 200 response with an
+            ERROR event, as from a server with a watch cache. Otherwise it gets HTTP 410.
         timeout: The range of seconds from which the duration of a watch without `timeoutSeconds` is drawn.
     """
 
@@ -123,8 +123,8 @@ class WatchServer:
             for _, stored in present:
                 if selected(stored):
                     await exchange.write(_line("ADDED", stored.whole, request), hold=True)
-            # A server that supports streaming lists sends this bookmark after the initial events of any watch, even if
-            # the client did not set `sendInitialEvents`.
+            # A server that supports streaming lists sends this bookmark after the initial events of any watch that
+            # allows bookmarks, even if the client did not set `sendInitialEvents`.
             if initial and request.flag("allowWatchBookmarks") and self.rules.streaming_lists == "marked":
                 await exchange.write(
                     _line("BOOKMARK", served.bookmark(watch.position, marked=True), request), hold=True
