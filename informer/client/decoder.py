@@ -1,4 +1,4 @@
-"""Turns the raw JSON of one object into an `Item`, or into a `Withheld` if the JSON is malformed."""
+"""Turns the raw JSON of one object into an `Item`, or quarantines it as a `Withheld` if the JSON is malformed."""
 
 from __future__ import annotations
 
@@ -49,7 +49,11 @@ class ItemDecoder:
     managed_fields: bool = True
 
     def decode(self, raw: bytes) -> Item[KubeObject] | Withheld | None:
-        """Return an `Item`, a `Withheld` if the JSON is malformed, or None if the object has no usable key."""
+        """Return an `Item`, a `Withheld` if the JSON is malformed, or None if the object has no usable key.
+
+        Raises:
+            ItemTooLargeError: The object is larger than `max_object_bytes`.
+        """
         return self.decode_fast(raw) or self.decode_tolerant(raw)
 
     def decode_fast(self, raw: bytes) -> Item[KubeObject] | None:

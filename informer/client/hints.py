@@ -116,7 +116,7 @@ def _for_missing_plural(resource: Resource, kinds: Sequence[Kind]) -> _Hint:
 
 
 def _for_missing_group(resource: Resource, groups: Sequence[str]) -> _Hint | None:
-    if not groups:  # Every API server has groups, so a proxy hides discovery.
+    if not groups:  # Every API server has groups, so an empty list means that a proxy hides discovery.
         return None
     text = f"the server has no API group {resource.group}"
     # Unrelated groups often share a long suffix such as `.k8s.io`, so only a near match is worth mentioning.
@@ -133,7 +133,11 @@ def _may_be_custom(resource: Resource) -> bool:
 
 
 def _from_built_in_kinds(resource: Resource) -> _Hint | None:
-    """Recognize a built-in kind whose group, version or plural is wrong. This sends no request."""
+    """Compare the resource with the constants in `informer.resources`, without sending a request.
+
+    If it equals a constant, the hint blames the cluster. If its plural only matches a constant's plural or kind, the
+    hint suggests that constant.
+    """
     from informer import resources  # noqa: PLC0415 - `import informer` does not load the constants
 
     constants: dict[str, Resource] = {name: getattr(resources, name) for name in resources.__all__}

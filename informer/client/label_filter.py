@@ -5,7 +5,8 @@ There are two possible causes. Some aggregated API servers ignore label selector
 the label on their objects, and then the object must be kept.
 
 A label is therefore enforced once any object has carried it. Until then, a list request decides: if it returns
-objects without the label, the selector is treated as a query.
+objects without the label, the selector is treated as a query. This only applies with `filter_labels=None`, and to an
+API group with a dot in its name. Other groups are built in, and their selectors are enforced from the start.
 """
 
 from __future__ import annotations

@@ -40,7 +40,10 @@ POLL_SECONDS = 15.0
 """The interval between checks for a resource that is not installed."""
 AGREEMENT_SECONDS = 600.0
 AGREEMENT_ANSWERS = 10
-"""Cached objects are only dropped once the resource is reported missing this often in a row, and for that long."""
+"""How often in a row, and for how long, the resource must be reported missing before cached objects are dropped.
+
+They are dropped at once if the CRD is confirmed to be gone.
+"""
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _CUSTOM_K8S_GROUPS = (".networking.k8s.io", ".storage.k8s.io", "autoscaling.k8s.io")
 """The suffixes of `k8s.io` groups that are defined by CRDs and not built in, such as the Gateway API's group."""
@@ -147,10 +150,12 @@ class OptionalListerWatcher:
         self._denied_at.clear()
 
     async def _require_not_installed(self, error: ApiError) -> None:
-        """Raise unless discovery confirms that the error means that the resource is not installed.
+        """Return if the error means that the resource is not installed, and otherwise raise.
 
         A 404 alone proves nothing, because an API server that is starting and a proxy that has lost its route also
-        respond with it. Wrongly returning an empty list would tell every handler that all objects were deleted.
+        respond with it. Wrongly returning an empty list would tell every handler that all objects were deleted. So
+        the first 404 must be confirmed by discovery, and if objects are cached, also by the absence of the CRD or by
+        `_require_agreement`.
         """
         if error.status != 404:
             raise error

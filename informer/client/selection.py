@@ -105,7 +105,11 @@ class Selection:
             filter_item(item)
 
     def filter_event(self, event: Event[KubeObject]) -> Event[KubeObject] | Undecided | None:
-        """Return the event that a server which applied the selectors would have sent, or None for no event."""
+        """Return the event that a server which applied the selectors would have sent, or None for no event.
+
+        An object whose labels do not match becomes a `Deleted`. The result is `UNDECIDED` if the object lacks a
+        required label, and it is not yet known whether the server treats the selector as a search query.
+        """
         if isinstance(event, Bookmark):
             return event
         if self.shard is not None and not self.shard.has(event.uid):

@@ -91,9 +91,11 @@ class WatchReader:
             raise self._refusal(rest)
 
     async def _decide(self, item: Item[KubeObject] | Withheld) -> Event[KubeObject] | None:
-        """Send a list request to decide whether to keep an object that lacks the selected label.
+        """List again, up to `_MAX_LISTS` times per watch, to decide about an object that lacks the selected label.
 
-        If the list is empty, the server applies the selector to lists but not to watches, so the object is dropped.
+        If the list also returns objects without the label, the server treats the selector as a search query, so the
+        object is kept. Otherwise the server applies the selector to lists but not to watches, so the object is
+        dropped.
         """
         if self._lists < _MAX_LISTS:
             self._lists += 1

@@ -74,12 +74,12 @@ def deeper_than(limit: int, text: bytes, most_objects: int = sys.maxsize) -> boo
 
     `most_objects` is an upper bound on how many of the levels can be objects, which lets most calls return early.
     """
-    # Most objects have fewer than `limit` opening brackets in total. For a pod, counting them with `replace` takes 2
-    # µs, and with `count` 9 µs.
+    # Most inputs have fewer than `limit` opening brackets in total. For a pod, counting them with `replace` takes 2 µs,
+    # and with `count` 9 µs.
     left = limit - len(text) + len(text.replace(b"[", b""))
     if left >= most_objects or (left >= 0 and _BRACE not in text.replace(b"{", b" ", left)):
         return False
-    # In the remaining objects, most braces cannot add depth: they are empty, as in managedFields, or inside a string.
+    # Even in an input with many braces, most cannot add depth: they are empty, as in managedFields, or in a string.
     if text.translate(None, _NO_BRACE_OR_QUOTE).count(b'{"') < left:
         return False
     steps = text.replace(b"\\\\", b"").replace(b'\\"', b"").translate(_STEPS, _NO_STRUCTURE).replace(b'""', b"")

@@ -111,7 +111,7 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW164
 
     def __rich_repr__(self) -> list[tuple[str, Any]]:
         shown = self._compared_fields()
-        # Annotations by name only: kubectl keeps the whole of a Secret in one of them.
+        # Show only the annotations' keys, because kubectl's last-applied-configuration contains a Secret's data.
         return list((shown | {"annotations": [*self.annotations]}).items())
 
     def __repr__(self) -> str:
@@ -177,8 +177,9 @@ def read_head(raw: bytes) -> Head | None:
         labels = read_labels(bytes(meta.labels)) if meta.labels else _NO_LABELS
     except DECODE_ERRORS:
         return None
-    # Bound the nesting depth from the size, because counting braces takes 9,000 instructions. Each level of objects
-    # needs at least five bytes (`{"":}`), and managedFields is itself two levels deep.
+    # Derive an upper bound for the nesting of JSON objects from the size, because counting braces takes 9,000
+    # instructions. Each level needs at least five bytes (`{"":}`). The deepest value is either inside or outside
+    # managedFields, which itself starts two levels down.
     inside = len(meta.managed_fields)
     outside = len(raw) - inside
     if brackets.deeper_than(MAX_DEPTH, raw, 3 + (max(outside, inside)) // 5):

@@ -59,8 +59,8 @@ class Controller(Runner, Generic[M]):
 
     Create a controller with `Manager.controller`. The reconcile function receives the cached `KubeObject`, or a
     fresh instance of the informer's model that it may modify. It is not called for an object that is deleted, being
-    deleted or quarantined. Two reconciles of the same key never overlap. Reconciles only start once the informers
-    and handlers that they may depend on have synced.
+    deleted, or quarantined because it is invalid. Two reconciles of the same key never overlap. Reconciles only
+    start once the informers and handlers that they may depend on have synced.
 
     Attributes:
         informer: The informer whose objects are reconciled.
@@ -100,7 +100,8 @@ class Controller(Runner, Generic[M]):
     def owns(self, *children: SharedInformer[Any]) -> Self:
         """Reconcile an object whenever one of its dependents is created, changed or deleted.
 
-        Dependents are matched to their owners by `metadata.ownerReferences`.
+        Dependents are matched to their owners by `metadata.ownerReferences`. Every reference counts, not only the one
+        with `controller: true`.
 
         Args:
             children: The informers of the dependents.
@@ -132,7 +133,7 @@ class Controller(Runner, Generic[M]):
             keys: Maps one of the other objects to keys of this controller's objects: `namespace/name`, or `name` if
                 they are cluster-scoped. For an update, it is called with both the old and the new object.
             changed: If given, an update only counts if this function returns different values for the old and new
-                object.
+                object. A resync, and the update that sets `deletionTimestamp`, always count.
 
         Returns:
             This controller, so that calls can be chained.
@@ -168,6 +169,7 @@ class Controller(Runner, Generic[M]):
         Raises:
             ValueError: `name` has no domain, `formerly` contains one of the garbage collector's finalizers, or the
                 controller already has a finalizer.
+            TypeError: `formerly` is a single string, or contains something other than strings.
         """
         if "/" not in name:
             raise ValueError(f"finalizer {name!r} needs a domain, such as example.test/{name}; Kubernetes asks for it")
@@ -187,7 +189,8 @@ class Controller(Runner, Generic[M]):
         is not the leader, so use `finalizer` for cleanup that must not be skipped.
 
         Args:
-            function: A plain function that receives the object's last known state.
+            function: A plain function that receives the object's last known state. It replaces any function that was
+                registered earlier.
 
         Returns:
             This controller, so that calls can be chained.
@@ -269,7 +272,11 @@ class Controller(Runner, Generic[M]):
         free.release()
 
     async def _call(self, context: Context, writes: ReconcileWriter) -> Requeue | None:
-        """Call the finalize function if the object is being deleted, and otherwise the reconcile function."""
+        """Call the reconcile function, first adding the controller's finalizer if the object lacks it.
+
+        If the object is being deleted, call the finalize function instead, provided that the object has that
+        finalizer. A quarantined object can be finalized, but is never reconciled.
+        """
         obj = writes.object
         assert obj is not None
         self._rate_limit.start(obj.key)
@@ -327,7 +334,10 @@ class Controller(Runner, Generic[M]):
         raise needs_model(self.informer)
 
     def _own_key(self, obj: KubeObject | QuarantinedObject) -> list[str]:
-        """Return the key to enqueue when one of this controller's own objects changes."""
+        """Return the key to enqueue when one of this controller's own objects changes.
+
+        If the key contradicts `Resource.namespaced`, log an error once and return no key.
+        """
         resource = self.informer.resource
         has_namespace = "/" in obj.key
         if has_namespace == resource.namespaced:

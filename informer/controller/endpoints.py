@@ -19,7 +19,7 @@ async def serving(
     Raises:
         OSError: The port cannot be bound.
     """
-    from aiohttp import web  # noqa: PLC0415 - importing a controller need not cost it
+    from aiohttp import web  # noqa: PLC0415 - keeps `import informer.controller` fast
     from prometheus_client import CONTENT_TYPE_LATEST, generate_latest  # noqa: PLC0415
 
     async def answer(request: web.Request) -> web.Response:

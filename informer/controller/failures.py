@@ -16,7 +16,8 @@ T = TypeVar("T")
 class TerminalError(Exception):
     """Raise this from a reconcile function for a failure that retrying cannot fix, such as an invalid spec.
 
-    The error is logged once. The object is not reconciled again until something changes.
+    The error is logged, and no retry is scheduled. The object is only reconciled again when something else triggers
+    it, such as a change, a resync or a restart.
     """
 
 
@@ -27,8 +28,8 @@ class RetryError(Exception):
 
     Args:
         args: The message.
-        delay: The time until the retry, in seconds or as a `timedelta`, which replaces the backoff. A change to the
-            object still triggers a reconcile immediately.
+        delay: The time until the retry, in seconds or as a `timedelta`, which replaces the backoff. It is raised to
+            at least `Backoff.initial`. A change to the object still triggers a reconcile immediately.
 
     Raises:
         ValueError: `delay` is not finite.
@@ -44,7 +45,7 @@ class RetryError(Exception):
 
 def retry_delay(error: BaseException) -> float | None:
     """Return the delay in seconds that a `RetryError` requests, or None if the error requests none."""
-    return error._retry.delay if isinstance(error, RetryError) else None  # noqa: SLF001 - of this module
+    return error._retry.delay if isinstance(error, RetryError) else None  # noqa: SLF001 - this module's own class
 
 
 class NotAsyncError(TerminalError):

@@ -1,17 +1,19 @@
 """Delays reconciles until the caches that they may read have synced.
 
-A "scope" is one informer's cache for one namespace, or for all namespaces. At startup, every controller waits for
-every scope. Once a scope is late, because it keeps failing or is very slow, it blocks less:
+A "scope" is one informer's cache for one namespace, or for all namespaces. It is "missing" until it has synced, and
+"late" if it keeps failing or is very slow. At startup, every controller waits for every scope. Once all the missing
+scopes are late, they block less:
 
-- If an informer watches several namespaces, a late namespace only blocks the keys in that namespace.
-- An informer that only other controllers have registered only blocks those controllers.
+- If an informer watches several namespaces, a late namespace only blocks the keys in that namespace, and the
+  controllers that may depend on any namespace: singletons and those of cluster-scoped resources.
+- An informer that triggers only other controllers only blocks those controllers.
 
 This is safe because reading a cache that has not synced raises NotSyncedError. State that the caller's own handler
 has collected has no such protection, so an informer with such a handler blocks every controller. So does a resource
 that is neither installed nor optional.
 
-A new leader lists every scope again. Until that list succeeds or is abandoned, the scope counts as missing, although
-it can be read.
+A newly elected leader lists every scope again. Until that list succeeds or is abandoned, the scope counts as
+missing, although it can be read.
 """
 
 from __future__ import annotations
@@ -69,8 +71,10 @@ class Gate:
     _logged_at: float = field(default=-math.inf, init=False)
 
     async def wait(self, controller: Gated | None = None) -> None:
-        """Wait until the given controller can reconcile at least some keys. Without an argument, wait for any
-        controller.
+        """Wait until all caches and handlers have synced, or the controller can start without the rest.
+
+        A cache is only skipped once it is late, because it keeps failing or is very slow. Without an argument, it is
+        enough that any one controller can start.
         """
         candidates = self.controllers if controller is None else [controller]
         while True:
@@ -117,7 +121,7 @@ class Gate:
         return bool(self._missing())
 
     def has_namespace(self, informers: Sequence[SharedInformer[Any]], namespace: str) -> bool:
-        """Return False if one of the informers has a separate scope for this namespace, and that scope is not ready."""
+        """Return False if an informer's separate cache for this namespace has not synced or is being listed again."""
         scopes = (informer.scopes.get(namespace) for informer in informers)
         return not namespace or all(one is None or (one.cache.synced and one not in self._relisting) for one in scopes)
 
@@ -132,9 +136,7 @@ class Gate:
         return True
 
     def needed_by(self, controller: Gated) -> Sequence[SharedInformer[Any]]:
-        """Return the informers that a controller may read: all except those that only other controllers have
-        registered.
-        """
+        """Return the informers that a controller may read: those that trigger it or trigger no controller."""
         return [one for one in self.informers() if one in controller.listens_to or not self._listeners(one)]
 
     def scopes(self) -> Sequence[Scope[Any]]:

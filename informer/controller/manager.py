@@ -53,7 +53,7 @@ T = TypeVar("T")
 _BACKOFF = Backoff()
 
 _CANCELLED_SECONDS = 5.0
-"""How long cancelled reconciles may take to exit before the process is terminated."""
+"""How long cancelled reconciles may take to exit at shutdown before the process is terminated."""
 _EVENT_SECONDS = 2.0
 
 LAST_ENTERED: dict[str, float] = {}
@@ -99,19 +99,21 @@ class Manager:
             There is no default, because replicas that run with False would overwrite each other's changes.
         api: The `ApiClient` to use. By default, the manager opens one with `informer.connect()`.
         port: The port on which `/livez`, `/readyz` and `/metrics` are served, or None for no HTTP server.
-        grace_period: The number of seconds that reconciles may take to finish after SIGTERM. Keep it below the pod's
-            `terminationGracePeriodSeconds`, which is 30 by default.
+        grace_period: The number of seconds that reconciles may take to finish after SIGTERM or `stop()`. Keep it
+            below the pod's `terminationGracePeriodSeconds`, which is 30 by default.
         options: The options for all informers. Their `registry` also receives the controllers' metrics, and defaults
             to prometheus-client's global registry.
         handle_signals: Whether SIGTERM and Ctrl-C make `run()` shut down gracefully. A second signal then terminates
             the process immediately.
         on_fatal: A function to call instead of terminating the process. It receives the reason, possibly in another
-            thread. It is called if a reconcile ignores its cancellation, if a leader has lost its Lease and cannot
-            stop, or if a manager that was started with `start()` fails.
+            thread. It is called if a reconcile or task ignores its cancellation at shutdown, if a leader has lost its
+            Lease and cannot stop, or if a manager that was started with `start()` fails. If you pass your own
+            `LeaderElector`, its `on_fatal` handles the lost Lease instead.
 
     Raises:
-        ValueError: `name` is not valid for a field manager or, with `leader_election=True`, for a Lease. The message
-            suggests a valid name.
+        ValueError: `name` is empty, or is not valid for a field manager or, with `leader_election=True`, for a
+            Lease. Or `api` has no server configured.
+        TypeError: `api` is not an asynchronous client.
     """
 
     factory: InformerFactory
@@ -138,7 +140,7 @@ class Manager:
         self._api: Any = None if api is None else find_api_client(api)
         self._port = port
         self._grace_period = grace_period
-        from prometheus_client import REGISTRY  # noqa: PLC0415 - importing a controller need not cost it
+        from prometheus_client import REGISTRY  # noqa: PLC0415 - keeps `import informer.controller` fast
 
         options = InformerOptions() if options is None else options
         self._registry = REGISTRY if options.registry is None else options.registry
@@ -179,7 +181,10 @@ class Manager:
 
     @property
     def leads(self) -> bool:
-        """True while this process does the work, and its lease, if it needs one, is valid. Safe from any thread."""
+        """Whether this process is running the controllers and, with leader election, still holds a valid Lease.
+
+        This can be read from any thread.
+        """
         if self._assigned_leads is not None:
             return self._assigned_leads
         if (writer := self._writer) is None:
@@ -196,10 +201,6 @@ class Manager:
 
     @leads.deleter
     def leads(self) -> None:
-        """Whether this process is running the controllers and, with leader election, still holds a valid Lease.
-
-        This can be read from any thread.
-        """
         self._assigned_leads = None
 
     # ------------------------------------------------------------------ start and end
@@ -308,7 +309,7 @@ class Manager:
 
         After `start()`, this also stops the informers and the HTTP server. With `async with`, they stop when the
         block ends. It is safe to call this repeatedly, or before the manager has started. If it is called from a
-        reconcile function, it returns immediately, because the shutdown waits for that reconcile.
+        reconcile function's own asyncio task, it returns immediately, because the shutdown waits for that reconcile.
 
         Raises:
             Exception: The error with which the manager had already failed, if it was started with `start()`.
@@ -369,7 +370,8 @@ class Manager:
             backoff: The exponential backoff after a failed reconcile.
             changed: If given, an update only triggers a reconcile if this function returns different values for the
                 old and new object. Use it for kinds that change constantly, such as Nodes. Other changes go
-                unnoticed until something else triggers a reconcile.
+                unnoticed until something else triggers a reconcile. A resync, and the update that sets
+                `deletionTimestamp`, always trigger one.
 
         Returns:
             The `Controller`, to which you can add more triggers and a finalizer.
@@ -421,7 +423,7 @@ class Manager:
 
         Raises:
             TypeError: The function cannot be called with one argument.
-            ValueError: A controller or singleton with that name already exists.
+            ValueError: A controller or singleton with that name already exists, or `timeout` is not positive.
         """
         require_takes(function, 1, "a singleton's function")
         name = self._unused(name or function_name(function))
@@ -454,9 +456,10 @@ class Manager:
     def task(self, function: Callable[[], Awaitable[object]], /, *, name: str = "") -> None:
         """Register a background task that runs while this process is the leader, such as a message queue's consumer.
 
-        The task starts once the caches have synced. It is cancelled before the Lease is released, and when the Lease
-        is lost. If it raises, the error is logged and the task is restarted with exponential backoff. If it returns,
-        it is not restarted.
+        The task starts once the caches have synced. If a cache keeps failing or is very slow, the task starts as soon
+        as any controller can start without that cache. The task is cancelled before the Lease is released, and when
+        the Lease is lost. If it raises, the error is logged and the task is restarted with exponential backoff, or
+        after the `delay` of a `RetryError`. If it returns, it is not restarted.
 
         Args:
             function: A coroutine function without arguments.

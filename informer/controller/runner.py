@@ -135,7 +135,10 @@ class Runner(ABC):
                 await time_slice.yield_to_loop()
 
     def _postpone(self, queue: WorkQueue[str], item: WorkItem[str], obj: KubeObject | QuarantinedObject | None) -> bool:
-        """Requeue a key with a delay if it is being rate-limited or throttled, and return whether it was requeued."""
+        """Requeue a key with a delay if its next reconcile has to wait, and return whether it was requeued.
+
+        A reconcile waits for the per-key rate limit, and also if the key's reconciles keep repeating the same write.
+        """
         history = self._histories.get(item.key)
         seconds = max(self._rate_limit.wait_seconds(item.key), history.wait_seconds(obj) if history else 0.0)
         if seconds:
@@ -143,8 +146,9 @@ class Runner(ABC):
         return bool(seconds)
 
     def shut_down(self) -> None:
-        """Stop starting reconciles and stop waiting for caches. `run` returns once the reconciles in progress have
-        finished.
+        """Stop starting reconciles, and stop waiting for the caches to reflect their writes.
+
+        `run` returns once the reconciles in progress have finished.
         """
         self._closing = True
         if self._queue is not None:
@@ -251,7 +255,7 @@ class Runner(ABC):
 
     @property
     def stuck(self) -> bool:
-        """Whether every worker is occupied by a reconcile that has ignored its cancellation."""
+        """Whether every worker is occupied by a reconcile that was cancelled at its timeout and is still running."""
         return sum(run.ignores_cancellation for run in self._runs.values()) >= self.workers
 
 

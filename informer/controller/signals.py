@@ -17,7 +17,10 @@ _installed = ExitStack()
 
 @contextmanager
 def on_signals(callback: Callable[[signal.Signals], None]) -> Iterator[None]:
-    """Inside the block, call a function on the running event loop for each SIGTERM and SIGINT."""
+    """Inside the block, call a function on the running event loop for each SIGTERM and SIGINT.
+
+    Outside the main thread, signal handlers cannot be installed, so this only logs a warning.
+    """
     if threading.current_thread() is not threading.main_thread():
         _log.warning("a manager outside the main thread gets no signals; pass handle_signals=False, and call stop()")
         yield

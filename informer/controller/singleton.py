@@ -42,7 +42,7 @@ class Singleton:
         Args:
             informer: The informer to watch.
             changed: If given, an update only counts if this function returns different values for the old and new
-                object.
+                object. A resync, and the update that sets `deletionTimestamp`, always count.
 
         Returns:
             This singleton, so that calls can be chained.

@@ -63,8 +63,10 @@ class Triggers:
     ) -> None:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
-        `keys` receives the object as the cache stores it. `changed` receives the model's instance if there is a
-        model.
+        `keys` receives the object as the cache stores it. For a quarantined object, it receives the
+        `QuarantinedObject` if `reads_withheld` is true, and otherwise the last valid state, if any. `changed`
+        receives the model's instance if there is a model. `on_removed` is called for each object that leaves the
+        cache.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
@@ -117,7 +119,7 @@ class Triggers:
 
 
 def require_all_objects(informer: SharedInformer[Any]) -> None:
-    """Reject a sharded informer as a trigger, because a change could reach a replica without the affected object."""
+    """Reject a sharded informer as a trigger, because a change may affect an object in another shard."""
     if informer.shard is not None:
         raise ValueError(
             f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"

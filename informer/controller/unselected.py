@@ -57,7 +57,7 @@ class Unselected:
     _trackers: dict[Scope[KubeObject], _Tracker] = field(factory=dict, init=False)
 
     def on_removed(self, change: Removed[Any]) -> None:
-        """Mark an object that has left the cache as a suspect if it may still have the finalizer.
+        """Add an object that has left the cache to `suspects` if it may still exist with the finalizer.
 
         The last state of a normally deleted object also shows the finalizer, so objects that we finalized are
         skipped.
@@ -78,10 +78,10 @@ class Unselected:
             self._finalized[obj.key] = obj.uid
 
     async def read(self, key: str, events: EventRecorder) -> KubeObject | QuarantinedObject | None:
-        """Fetch a suspect from the server. Return the object if it must be finalized now, and otherwise None.
+        """Fetch the object of a key in `suspects`. Return it if it must be finalized now, and otherwise None.
 
         Raises:
-            InformerError: The request failed. The key remains a suspect.
+            InformerError: The request failed. The key stays in `suspects`.
         """
         assert self.informer.unselected is not None
         namespace, _, name = key.rpartition("/")
@@ -152,8 +152,8 @@ class _Tracker:
     owner: Unselected
     scope: Scope[KubeObject]
     unidentifiable: int = 0
-    # The last seen UID, deletion timestamp and generation of each unselected object. Only a change to these enqueues
-    # the key, so that the finalizer's own status writes do not trigger it again.
+    # The last seen UID, deletion timestamp and generation of each unselected object. A terminating object is only
+    # enqueued when these change, so that the finalizer's own status writes do not trigger it again.
     _known: dict[str, object] = Factory(dict)
     _unlisted: set[str] = Factory(set)
     _wanted: asyncio.Event = Factory(asyncio.Event)

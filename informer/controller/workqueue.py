@@ -52,7 +52,8 @@ class Backoff:
     """Exponential backoff with jitter: the delay starts at `initial`, and doubles after each failure up to `maximum`.
 
     Attributes:
-        initial: The delay in seconds after the first failure. It is also the minimum delay of any requeue.
+        initial: The delay in seconds after the first failure. It is also the minimum delay of a `Requeue` or a
+            `RetryError`.
         maximum: The longest delay in seconds, including jitter.
         jitter: The largest fraction of a delay that is added at random, so that keys which failed together are not
             retried together.
@@ -85,7 +86,8 @@ class WorkItem(Generic[K]):
 
     Attributes:
         key: The key that was added to the queue.
-        failures: The number of consecutive failures of this key so far.
+        failures: The number of consecutive failures of this key so far. A failure before the scheduled retry is due,
+            after a change triggered the key early, is not counted.
         priority: The priority that the key had in the queue.
         queued_seconds: The time for which the key was due before a worker took it.
     """
@@ -215,7 +217,7 @@ class WorkQueue(Generic[K]):
         return item
 
     def done(self, item: WorkItem[K], result: Requeue | BaseException | None, /) -> float | None:
-        """Release a key after processing it, and requeue it if the result asks for that.
+        """Release a key after processing it, and requeue it if the result asks for that or it was added meanwhile.
 
         Args:
             item: The item that `get` returned.

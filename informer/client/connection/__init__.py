@@ -33,7 +33,8 @@ async def connect(
 
     Args:
         kubeconfig: The path of the only kubeconfig file to read. By default, the files in `KUBECONFIG` or else
-            `~/.kube/config` are read. If those select no context, the pod's service account is used.
+            `~/.kube/config` are read. If neither they nor `context` select a context, a pod uses its service
+            account.
         context: The name of the context to use. The default is the kubeconfig's `current-context`.
 
     Yields:

@@ -87,8 +87,10 @@ class Session:
         return Session(self._login, self._max_connections)
 
     async def request(self, method: str, url: str, *, headers: Any = None, **options: Any) -> aiohttp.ClientResponse:
-        """Send a request. After a certificate error or a 401, retry once if there is a new CA or new credentials by
-        then.
+        """Send a request with the current credentials.
+
+        After a certificate error, retry once if the certificates have changed on disk. After a 401, renew the
+        credentials and retry once if they have changed, unless the caller set its own Authorization header.
         """
         login = self._login
         if self._session.closed:

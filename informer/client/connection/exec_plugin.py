@@ -157,5 +157,5 @@ def _read(pipe: IO[bytes]) -> asyncio.Future[bytes]:
 
 
 async def _wait(process: subprocess.Popen[bytes]) -> None:
-    while process.poll() is None:  # noqa: ASYNC110 - its output has ended, so this is a matter of moments
+    while process.poll() is None:  # noqa: ASYNC110 - the plugin has closed stdout or been killed
         await asyncio.sleep(0.005)

@@ -210,7 +210,7 @@ class Kubeconfig:
         return kubeconfig
 
     def _merge(self, loaded: Mapping[str, _File | str | None]) -> None:
-        """Take the results of `_load`, by path."""
+        """Merge the files. `loaded` maps each path to its result from `_load`, in order of precedence."""
         self.files = {path: file for path, file in loaded.items() if isinstance(file, _File)}
         self.current = next((file.current_context for file in self.files.values() if file.current_context), None)
         self.ignored = [
@@ -218,9 +218,9 @@ class Kubeconfig:
             for path, reason in loaded.items()
             if isinstance(reason, str)
         ]
-        if (
-            self.ignored and not self.current
-        ):  # The broken file may be the one that should set it. Ignoring that would connect a pod to its own cluster.
+        # The broken file may be the one that should set `current-context`. Ignoring it would make a pod fall back on
+        # its service account, and connect to its own cluster.
+        if self.ignored and not self.current:
             raise self.ignored[0]
 
     def names(self, kind: _Kind) -> list[str]:
@@ -266,8 +266,11 @@ class Kubeconfig:
 
 
 def find_context(path: str | None, name: str | None) -> KubeContext:
-    """Return the context that kubectl would use with `--kubeconfig path --context name`."""
-    paths = default_paths() if path is None else [os.path.expanduser(path)]  # noqa: PTH111 - Path's raises without a home
+    """Return the context that kubectl would use with `--kubeconfig path --context name`.
+
+    In a pod, fall back on the service account if neither argument is given and no file sets `current-context`.
+    """
+    paths = default_paths() if path is None else [os.path.expanduser(path)]  # noqa: PTH111 - pathlib needs a home
     kubeconfig = Kubeconfig(paths)
     for error in kubeconfig.ignored:
         _log.warning("%s", error)
@@ -300,13 +303,13 @@ def default_paths() -> list[str]:
 
 
 def _service_account() -> KubeContext:
-    from kubernetes_asyncio.config import incluster_config  # noqa: PLC0415 - 0.3 s; the official client has no need of it
+    from kubernetes_asyncio.config import incluster_config  # noqa: PLC0415 - slow, and often not needed
 
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT")
     token = Path(incluster_config.SERVICE_TOKEN_FILENAME)
     if not port:
         raise config_error("KUBERNETES_SERVICE_HOST is set and KUBERNETES_SERVICE_PORT is not; set both, or KUBECONFIG")
-    if not os.path.exists(token):  # noqa: PTH110 - Path's raises for a folder that may not be entered
+    if not os.path.exists(token):  # noqa: PTH110 - Path.exists raises for an inaccessible directory
         fix = "set automountServiceAccountToken: true, or KUBECONFIG"
         raise config_error(f"this pod has no kubeconfig with a current-context, and no token at {token}; {fix}")
     namespace = ""
@@ -344,7 +347,10 @@ def _parse(text: bytes | str, source: str) -> _File | str:
 
 
 def _normalize(value: Any, key: str = "") -> Any:
-    """Recursively drop empty fields, and convert integers in `TEXT_KEYS` to strings. Opaque sections stay unchanged."""
+    """Recursively drop empty fields, and convert integers in `TEXT_KEYS` to strings.
+
+    The free-form mappings `extensions`, `auth-provider` and `as-user-extra` stay unchanged.
+    """
     if isinstance(value, list):
         return [_normalize(item, key) for item in value]
     if isinstance(value, dict) and key not in ("extensions", "auth-provider", "as-user-extra"):

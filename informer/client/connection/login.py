@@ -84,7 +84,8 @@ class Login:
     async def renew_if_due(self) -> int:
         """Renew expired credentials, or reread the files if that is due.
 
-        Return the count to pass to `renew_refused`.
+        Return the number of renewal attempts so far. If the request then gets a 401, pass that number to
+        `renew_refused`.
         """
         before = self._attempts
         if time.time() >= self.credentials.expires:
@@ -144,8 +145,9 @@ class Login:
             self._attempts += needed
 
     async def _fetch(self, *, needed: bool, ahead: float) -> None:
-        """Replace the credentials and certificates together, or neither on an error. Only rerun an exec plugin if
-        `needed`.
+        """Replace the credentials and certificates together, or neither on an error.
+
+        An exec plugin is only run again if the credentials have expired or were rejected (`needed`).
         """
         credentials = self.credentials
         self._read_kubeconfig_again(needed=needed)
@@ -173,8 +175,8 @@ class Login:
     def _read_kubeconfig_again(self, *, needed: bool) -> None:
         """Pick up a new CA certificate from the kubeconfig, provided that the context still names the same server.
 
-        New credentials in the kubeconfig are also picked up, but only if they are `needed` or the CA has changed
-        too.
+        New credentials in the kubeconfig are picked up in two cases: the CA has changed too, or the current
+        credentials have expired or were rejected (`needed`) and did not come from an exec plugin.
         """
         if not self._context.files:  # A service account, or a kubeconfig in memory.
             return

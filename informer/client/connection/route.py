@@ -36,7 +36,7 @@ def find_proxy(cluster: Cluster) -> URL | None:
 
 
 def proxy_of_environment(server: URL) -> URL | None:
-    """Return the proxy that HTTPS_PROXY or HTTP_PROXY names, unless NO_PROXY covers the server."""
+    """Return the proxy that HTTPS_PROXY or HTTP_PROXY names. Return None for a loopback server or one in NO_PROXY."""
     source, text = _variable(f"{server.scheme}_proxy")
     exemptions = _variable("no_proxy")[1].lower().split(",")
     if not text or is_loopback(server) or any(_matches(server, one.strip()) for one in exemptions):

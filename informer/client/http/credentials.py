@@ -32,7 +32,7 @@ class NoFreshTokenError(Exception):
 
 
 def token_of(api_client: Any) -> str:
-    """Return the client's `Bearer ...` header value. It is empty if the client has no token or refreshes its own."""
+    """Return the client's `Bearer ...` header value, or "" if it has no token or comes from `informer.connect`."""
     if connected_session(api_client):
         return ""
     keys = getattr(getattr(api_client, "configuration", None), "api_key", None)

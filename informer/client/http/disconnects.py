@@ -66,7 +66,7 @@ async def read(reading: Awaitable[T]) -> T:
 
 
 def _broken() -> Exception:
-    import aiohttp  # noqa: PLC0415 - 0.1 s, and a program with a client has paid for it already
+    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
     return aiohttp.ClientPayloadError("the connection ended before the answer")
 

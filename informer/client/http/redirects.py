@@ -98,7 +98,7 @@ def session_of(api: Any) -> Any:
 
 @cache
 def _trace() -> Any:
-    import aiohttp  # noqa: PLC0415 - 0.1 s, and a program with a client has paid for it already
+    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
     trace = aiohttp.TraceConfig()
     trace.on_request_redirect.append(_refuse)

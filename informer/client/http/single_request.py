@@ -41,7 +41,7 @@ async def request(
     method: str,
     path: str,
     *,
-    timeout: float | None,  # noqa: ASYNC109 - for the whole answer, and part of the error's text
+    timeout: float | None,  # noqa: ASYNC109 - the error message quotes it
     body: Mapping[str, Any] | bytes | None = None,
     content_type: str = "application/json",
     query: Mapping[str, str] | None = None,
@@ -83,7 +83,11 @@ async def exchange(
     sensitive: bool = False,
     on_unauthorized: Callable[[], Awaitable[None]] | None = None,
 ) -> Reply:
-    """Send a request like `request`, but return the response whatever its status, and do not wrap client errors."""
+    """Send a request like `request`, but return the response whatever its status, and do not wrap client errors.
+
+    If `on_unauthorized` is given, it is awaited after a 401 in place of the default token refresh. The request is
+    then retried once, unless `on_unauthorized` failed.
+    """
     headers = {"Accept": "application/json"} | ({"Content-Type": content_type} if body is not None else {})
 
     async def send() -> Reply:

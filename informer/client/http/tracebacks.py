@@ -24,7 +24,7 @@ async def without_credentials(call: Callable[[], Awaitable[T]]) -> T:
 
 def _strip(error: BaseException | None, done: set[int]) -> None:
     """Remove the traceback and any credentials from an exception, and from every exception that is linked to it."""
-    import aiohttp  # noqa: PLC0415 - 0.1 s, and a program with a client has paid for it already
+    import aiohttp  # noqa: PLC0415 - keeps `import informer` fast
 
     if error is None or id(error) in done:
         return

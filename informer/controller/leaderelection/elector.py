@@ -94,8 +94,8 @@ class LeaderElector:
         on_fatal: A function to call instead of terminating the process. It receives the reason, in another thread.
 
     Raises:
-        ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`, the name
-            or namespace is invalid, or the identity is empty.
+        ValueError: The durations do not satisfy `0 < retry_period * 1.2 < renew_deadline < lease_duration`,
+            `lease_duration` is not a whole number, the name or namespace is invalid, or the identity is empty.
         TypeError: The client is not asynchronous.
     """
 
@@ -216,8 +216,10 @@ class LeaderElector:
             await asyncio.sleep(started + self._retry_period - clock())
 
     async def _has_turn(self, lease: Lease) -> bool:
-        """Return whether to try to acquire the Lease now. If this candidate gives way, first wait for the others to
-        try.
+        """Return whether to try to acquire the Lease now.
+
+        While `_gives_way()` is true, because some of this replica's caches have not synced, wait two retry periods
+        before taking a free Lease, so that another replica can take it first.
         """
         if not self._gives_way():
             return True
@@ -267,11 +269,11 @@ class LeaderElector:
         leadership.lose(f"{lease.holder!r} holds it")
 
     async def _renew(self, lease: Lease, leadership: _Leadership) -> float | None:
-        """Retry `lease.acquire()` until an attempt completes, at shorter intervals as the deadline approaches.
+        """Retry `lease.acquire()` until an attempt gets a result, and return that result.
 
-        A new attempt starts without waiting for or cancelling the earlier ones. Waiting would waste the deadline on
-        a dead connection, and cancelling would never succeed with a slow server. The `resourceVersion` precondition
-        lets only one of the attempts write.
+        The intervals get shorter as the deadline approaches. A new attempt starts without waiting for or cancelling
+        the earlier ones. Waiting would waste the deadline on a dead connection, and cancelling would never succeed
+        with a slow server. The `resourceVersion` precondition lets only one of the attempts write.
         """
         result: asyncio.Future[float | None] = asyncio.get_running_loop().create_future()
 

@@ -29,7 +29,10 @@ _log = logging.getLogger("informer.leaderelection")
 
 
 class Lease:
-    """One candidate's view of the Lease. `on_reconnect` is called at the first response after a failed request."""
+    """One candidate's view of the Lease.
+
+    `on_reconnect` is called when a request succeeds after a failed one. A 404 or 409 counts as a success here.
+    """
 
     def __init__(
         self,
@@ -66,7 +69,7 @@ class Lease:
         return str(self._seen[0].get("holderIdentity", ""))
 
     async def acquire(self) -> float | None:
-        """Acquire or renew the Lease. Return the `clock` time of the write, or None if another process holds the Lease.
+        """Acquire or renew the Lease. Return the `clock` time before the write, or None if another process holds it.
 
         Raises:
             ApiError: A request failed, so it is unknown whether this process holds the Lease.
@@ -93,10 +96,10 @@ class Lease:
         return sent_at
 
     async def read_if_available(self) -> Mapping[str, Any] | None:
-        """Read the Lease. Return it if it is free, ours or expired, an empty mapping if it does not exist, and else
-        None.
+        """Read the Lease, and return None if another process holds it and it has not expired.
 
-        Another holder's duration is counted from the time at which we first saw its current record.
+        Otherwise return the Lease, or an empty mapping if it does not exist. Another holder's duration is counted
+        from the time at which we first saw its current record.
 
         Raises:
             ApiError: The Lease could not be read.
