@@ -8,10 +8,10 @@ from informer.cli.main import main as _main
 
 
 def main() -> int:
-    """Run the command line; returns the exit code."""
+    """Run the command line and return the exit code."""
     try:
         return _main()
-    except KeyboardInterrupt:  # before or after `_main` answers to it
+    except KeyboardInterrupt:  # Ctrl-C arrived before or after the part of `_main` that handles it
         return 130
 
 

@@ -31,9 +31,10 @@ _MOVED = {
 
 
 def keep_old_paths(package: str) -> None:
-    """Register the old paths of a package, at the end of its `__init__`: Python imports that first, then looks in `sys.modules`.
+    """Make the old module paths of a package importable. Call this at the end of the package's `__init__`.
 
-    A module that only moved is the same object under both paths, so a test may patch either.
+    Python imports a package before its submodules, and then finds the old paths in `sys.modules`. A module that was
+    only moved is the same object under both paths, so a test may patch either.
     """
     for old, new in _MOVED[package].items():
         path = f"{package}.{old}"

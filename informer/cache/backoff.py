@@ -24,9 +24,9 @@ otherwise become uselessly stale.
 class RetryDelays:
     """Exponential backoff from 0.8 s to 30 s, plus 0 to 100 % of jitter (the same values as in client-go).
 
-    Lists, watches and streaming lists share one sequence of delays. The sequence is reset only after the server has
-    proved healthy. client-go 0.36 and later reset it in the middle of an outage, which doubles the number of
-    requests.
+    Lists, watches and streaming lists share one sequence of delays. The sequence is reset only after a watch has proved
+    the server healthy, or by `interrupt`. client-go 0.36 and later reset it in the middle of an outage, which doubles
+    the number of requests.
 
     Attributes:
         base: The first delay in seconds, before jitter.

@@ -29,7 +29,7 @@ class IdleTimeout:
 
     A half-open connection behind a proxy passes TCP keepalives, so only silence reveals it. Silence proves a
     connection dead only if three bookmarks have arrived at regular intervals and the next three are missing, because
-    some servers send no bookmarks at all.
+    some servers send no bookmarks at all. During a streaming list, the caller sets a fixed limit with `allow` instead.
 
     Attributes:
         limit: The number of seconds of silence after which the connection is considered dead.
@@ -85,8 +85,10 @@ class IdleTimeout:
         self._set_timer()
 
     def suspect(self, *, after: float, end_due: float) -> None:
-        """Cut the connection off as `SILENT` after `after` seconds of silence, or after a shorter silence past
-        `end_due`.
+        """Arrange to end the block with `Cutoff.SILENT` after `after` seconds without an event.
+
+        `end_due` is the time at which the server should end the watch. From then on, `WATCH_OVERDUE` seconds without
+        an event are enough.
         """
         self._silent_after, self._end_due = after, end_due
         self._set_timer()

@@ -102,17 +102,19 @@ class Lister(Generic[T]):
         Args:
             name: The object's name. If `namespace` is omitted, this may be the key `namespace/name`, so `get(obj.key)`
                 is client-go's `GetByKey`.
-            default: The value to return if the object does not exist. Unlike `dict.get`, this method raises if the
-                object does not exist and no default is given.
+            default: The value to return if the object is not in the cache. Unlike `dict.get`, this method raises in
+                that case if no default is given.
             namespace: The object's namespace. Omit it for a cluster-scoped object.
 
         Raises:
-            NotFoundError: The object does not exist, and no default was given. This is a `KeyError`.
+            NotFoundError: The object does not exist or is outside the informer's namespace, selectors or shard, and no
+                default was given. This is a `KeyError`.
             QuarantinedError: The object exists but is quarantined. This is raised even if a default was given, and it
                 is not a `KeyError`, so that callers cannot mistake an invalid object for a deleted one.
             NotSyncedError: The cache has not synced yet.
             NotFollowedError: The informer watches a list of namespaces that does not include this one.
-            TypeError: The call looks like `get(namespace, name)`.
+            TypeError: The call looks like `get(namespace, name)`: the resource is namespaced, no namespace is given,
+                and the default is a string.
         """
         key = make_key(namespace, name)
         only = self._only
@@ -209,7 +211,10 @@ class Lister(Generic[T]):
         return [item.object for item in found]
 
     def index_values(self, index: str, /) -> Collection[str]:
-        """Return the values under which the index named `index` has at least one object.
+        """Return the values under which an index has at least one object.
+
+        Args:
+            index: The name that was passed to `SharedInformer.add_index`.
 
         Raises:
             KeyError: There is no index with this name.
@@ -218,14 +223,16 @@ class Lister(Generic[T]):
         return [*_union([_index(index, state).buckets for state in self._states()])]
 
     def withheld(self, *, namespace: str | None = None, label_selector: str = "") -> Sequence[QuarantinedObject]:
-        """Return the entries of the quarantined objects, with their problems.
+        """Return the entries of the quarantined objects, with their problems. "Withheld" means quarantined.
 
         Args:
             namespace: The namespace to list, or None for all namespaces.
             label_selector: A label selector, as for `kubectl -l`.
 
         Raises:
+            NotFollowedError: The informer watches a list of namespaces that does not include this one.
             NotSyncedError: The cache has not synced yet.
+            ValueError: `label_selector` is malformed.
         """
         return _withheld(self._states(namespace or None), namespace, label_selector)
 
@@ -306,7 +313,11 @@ class Index(Generic[T]):
         return self._lister.by_index(self._name, value)
 
     def values(self) -> Collection[str]:
-        """Return the index values that have at least one object."""
+        """Return the index values that have at least one object.
+
+        Raises:
+            NotSyncedError: The cache has not synced yet, or the index is still being built.
+        """
         return self._lister.index_values(self._name)
 
     __iter__ = None  # otherwise Python would try to iterate with `index[0]`, `index[1]`, ...

@@ -66,7 +66,10 @@ BUGS = (AttributeError, NameError, TypeError)
 """Exception types that indicate a programming error. They stop the informer, because retrying would hide them forever.
 """
 RELIST_RETRY_SECONDS = 60.0
-"""How long to watch before retrying an overdue list. Each failure doubles this time, unless a caller waits in `relist`.
+"""How long to keep watching after a required list has failed, before that list is tried again.
+
+Each further failure doubles this time, up to `ReflectorState.unconfirmed_seconds`. The time does not grow while a
+caller is waiting in `relist`.
 """
 
 
@@ -212,8 +215,9 @@ class Reflector(Generic[T]):
             watch.interrupt()
 
     def retry_now(self) -> None:
-        """End the current backoff, because the caller knows that the server is back. A delay that the server requested
-        is kept.
+        """End the current backoff, because the caller knows that the server is back.
+
+        A delay that the server requested, with Retry-After or a 429, is still honored.
         """
         self._backoff.interrupt()
 
@@ -242,8 +246,9 @@ class Reflector(Generic[T]):
             self.end()
 
     def end(self) -> None:
-        """Fail all pending `relist` calls. The informer also calls this, in case the task was cancelled before `run`
-        began.
+        """Fail all pending and future `relist` calls.
+
+        `run` calls this when it ends. The informer calls it too, in case the task was cancelled before `run` began.
         """
         self._stopped = True
         for published in self._waiting:
@@ -265,7 +270,8 @@ class Reflector(Generic[T]):
             self._schedule_relist()
         if not at_once:
             await self._back_off(error)
-        elif self._state.overdue and not self._state.must_list:  # the next watch must not be reported as `live`
+        # A required list has failed and watching resumes. Record the failure, so that health does not report `live`.
+        elif self._state.overdue and not self._state.must_list:
             self._connection.failed(error)
 
     async def _send(self, phase: Phase) -> Exception | None:
@@ -294,7 +300,7 @@ class Reflector(Generic[T]):
         return None
 
     def _schedule_relist(self) -> None:
-        """Set the time at which the watch is interrupted for the next list."""
+        """Set the time at which the watch is interrupted for the next list: a requested, retried or periodic list."""
         state = self._state
         self._waiting = [published for published in self._waiting if not published.cancelled()]
         if self._waiting:  # these callers need a list that starts after their call and succeeds
@@ -340,7 +346,11 @@ class Reflector(Generic[T]):
         )
 
     def _recovered(self) -> None:
-        """Reset the failure count and log the recovery, unless a list is overdue or watches are still in doubt."""
+        """Reset the failure count and log the recovery.
+
+        This is a no-op while a failed list still has to be repeated, or while recent watches have opened but
+        delivered nothing (see `ReflectorState.trusts_open_watch`).
+        """
         if not self._state.trusts_open_watch:
             return
         failures = self._connection.failures
@@ -442,7 +452,9 @@ class Reflector(Generic[T]):
             send_initial_events=stream,
             request_timeout=self._request_timeout,
         )
-        silence: float | None = None  # seconds of silence before a renewal; None if the watch is not to be renewed
+        # After this many seconds of silence, the watch is renewed (reconnected from its current version). None disables
+        # that.
+        silence: float | None = None
 
         def on_connection(other_watches: int) -> None:
             nonlocal silence
@@ -565,8 +577,8 @@ class Reflector(Generic[T]):
     def _apply_bookmark(self, bookmark: Bookmark, idle: IdleTimeout) -> None:
         with store_errors():
             self._store.bookmark(bookmark)
-        # A bookmark that replaces an unidentifiable object is synthetic, so it does not show that the server sends
-        # bookmarks.
+        # The client makes up a bookmark in place of an object that has no usable key. Such a bookmark does not show
+        # that the server sends bookmarks.
         if bookmark.unidentifiable:
             self._state.advance(bookmark.resource_version)
         else:
@@ -608,8 +620,9 @@ def describe(error: BaseException, resource: Resource) -> str:
 
 
 def _requested_delay(error: Exception, delay: float) -> float:
-    """Return the part of a backoff delay that the server requested: its Retry-After, or the whole
-    delay for a bare 429.
+    """Return how many seconds of the backoff `delay` the server requested, and which therefore must not be skipped.
+
+    That is the server's Retry-After, or the whole delay for a 429 without that header.
     """
     if not isinstance(error, ApiError):
         return 0.0
@@ -622,8 +635,9 @@ def _cause(error: Exception) -> tuple[object, ...]:
 
 
 def _outcome(error: Exception) -> str:
-    """Return the `outcome` metric label of a failed request. It has few possible values, because each one creates a
-    series.
+    """Return the `outcome` metric label of a failed request.
+
+    The label has few possible values, because each value creates a time series.
     """
     if isinstance(error, ApiError):
         return str(error.status) if error.status else (error.reason or "error")

@@ -1,8 +1,9 @@
 """The reflector's state machine: decides, without any I/O, whether to list or to watch next.
 
 The reflector sends a request, reports its outcome here (`on_list`, `on_version`, `on_watch_end`, `on_renewal` or
-`on_error`), and asks `next_phase` for the next request. The rules ensure that no failing request is repeated
-unchanged forever:
+`on_error`), and asks `next_phase` for the next request. The rules ensure that no failing request is repeated unchanged
+forever. The cache is called *confirmed* when a list, an event, a bookmark or the normal end of a watch shows that it is
+up to date.
 
 - As long as watches from our `resourceVersion` work, the reflector keeps watching. If they keep failing, it tries a
   list. If that list fails, it watches again.
@@ -34,21 +35,29 @@ SHORT_WATCH_SECONDS = 1.0
 have been rejected (kubernetes#104171). Neither confirms that the cache is up to date.
 """
 FAILED_WATCHES = 3
-"""After this many consecutive watches without a newer version, the reflector lists. After twice as many, that list asks
-for the most recent state.
+"""The reflector lists after this many consecutive watches have opened and then failed without making progress.
+
+After twice as many, it lists again and asks for the most recent state.
 """
 UNCONFIRMED_SECONDS = 600.0
-"""If failing requests leave the cache unconfirmed for this long, the reflector lists. Listing more often would add load
-to a struggling server (kubernetes#97991).
+"""The reflector lists if nothing has shown the cache to be up to date for this long, and at least two requests have
+failed.
+
+A shorter `relist_period` replaces this value. Listing more often would add load to a struggling server
+(kubernetes#97991).
 """
 SILENT_SECONDS = 299.0
-"""If consecutive watches deliver nothing for this long, not even a bookmark, the server's version is compared with
-ours. The value is just under the length of the shortest default watch.
+"""If a server that has sent bookmarks before sends nothing for this long, its `resourceVersion` is compared with ours.
+
+The time adds up over consecutive watches. The value is just under the length of the shortest default watch.
 """
 LIST_ATTEMPTS = 3
 """The number of lists to try before watching again, in situations where a watch is unlikely to help."""
 SHORTEST_RENEWAL_SECONDS = 5.0
-"""The minimum timeout of a renewed watch, so that it lasts long enough for its clean end to confirm the cache."""
+"""The minimum timeout of a watch that is reconnected after silence (see `Renewals`).
+
+The watch must last long enough for its normal end to show that the cache is up to date.
+"""
 
 
 class Phase(enum.Enum):
@@ -100,8 +109,10 @@ class WatchRecord:
 class StreamingLists:
     """Decides whether to use a streaming list or to fall back to an ordinary list.
 
-    Two streams that end early, or three that fail in any way, cause a fallback. If the ordinary list then succeeds,
-    streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried again.
+    One stream causes a fallback if the server rejects it (see `on_error` for the statuses) or never marks the end of
+    its initial events. So do two streams that end early, or three that fail in any way. If the ordinary list then
+    succeeds, streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried
+    again.
 
     Attributes:
         enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
@@ -161,8 +172,8 @@ class ReflectorState:
         synced: Whether a complete list has been published to the store.
         require_latest: Whether the next list must ask for the most recent state, instead of one not older than
             `version`.
-        paged: Whether there are too many objects for one response. If so, later lists paginate through the most
-            recent state.
+        paged: Whether the first list took more than one page, or a later response was too large. If so, later lists
+            paginate through the most recent state.
         page_size: The maximum number of objects in a page.
         lists_due: The number of lists to attempt before the next watch, even though `version` is known.
         overdue: Whether a list was due and has failed, with no successful list since. An open watch then proves
@@ -226,16 +237,17 @@ class ReflectorState:
         return not self.version or self.lists_due > 0
 
     def list_options(self) -> ListOptions:
-        """Return the options for the first page of a list.
+        """Return the options for the first page of a list. The first rule that applies decides.
 
-        An empty version with a limit asks for the most recent state. After the first sync, any state not older than
-        the last seen version will do, but that request must not have a limit: with a limit, it would mean exactly
-        that version, which the store already has. Version `0` (any cached state) is used only if configured, and
-        only before the first sync, because a stale watch cache can resurrect deleted objects
-        (elastic/cloud-on-k8s#4956).
+        - If `paged` or `require_latest` is set, and after every third failed list, paginate through the most recent
+          state (an empty version).
+        - After the first sync, ask for any state that is not older than the last seen version. This request has no
+          limit, because a limit would make the server return exactly that version, which the store already has.
+        - Before the first sync, paginate through the most recent state, or use version `0` (any cached state) if
+          `consistent_first_list` is False. Later lists never use `0`, because a stale watch cache can resurrect
+          deleted objects (elastic/cloud-on-k8s#4956).
 
-        Options that keep failing are varied. After every third failure, the list asks for the most recent state.
-        After two lists have failed between pages, the next list is not paginated.
+        After two consecutive lists have failed between pages, the limit is dropped.
         """
         limit = None if self._failed_pages >= 2 else self.page_size
         if self.require_latest or self.paged or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
@@ -322,9 +334,7 @@ class ReflectorState:
         return watch or WatchRecord(self.version, now, ends_at=now + seconds)
 
     def on_renewal(self, watch: WatchRecord) -> None:
-        """Record that a watch's connection was abandoned because it was silent, so the next request
-        renews the watch.
-        """
+        """Record that a silent connection was abandoned, so that the next request reconnects the same watch."""
         self.renewing = watch
         self.renewals.on_renewal(self.version)
 
@@ -368,7 +378,8 @@ class ReflectorState:
         if phase is Phase.WATCH:
             self._on_watch_error(error, now)
         status = error.status if isinstance(error, ApiError) else 0
-        self._failures += status != 401  # a 401 is no reason to list: a list uses the same credentials
+        # Failures eventually trigger a list. A 401 is not counted, because a list would use the same credentials.
+        self._failures += status != 401
         if phase is not Phase.WATCH and (self.must_list or is_storage_error(error)):
             self.overdue = True
             self.require_latest |= is_storage_error(error)  # the server's watch cache would return an old state
@@ -384,15 +395,16 @@ class ReflectorState:
             case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list
                 self._silent_seconds = 0.0
         if isinstance(error, ApiError) and (error.expired or error.version_too_large):
-            # Skip the backoff only the first time, because a list and a 410 could otherwise alternate in a hot loop.
+            # Skip the backoff only for the first such error since the last healthy watch. Otherwise a list and a 410
+            # could alternate in a hot loop.
             self._forget_version()
             self._expired += 1
             return self._expired == 1
         if status == 404:
             self._forget_version()  # the resource was uninstalled; after a reinstall, our version may mean nothing
         elif phase is Phase.WATCH and status in {400, 422} and not self._not_understood:
-            # The server may be unable to parse our version, so list for a new one. Do that only once, because a server
-            # that rejects all watches would reject the new version too.
+            # The server may be unable to parse our version, so list for a new one. Do not repeat that until a watch has
+            # been healthy, because a server that rejects all watches would reject the new version too.
             self._not_understood = True
             self._forget_version()
         return False

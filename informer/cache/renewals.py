@@ -39,8 +39,10 @@ class Renewals:
         return not self._on_trial and now >= self._paused_until
 
     def on_bookmark(self, now: float) -> None:
-        """Record a bookmark. While bookmarks arrive, our version expires only on a dead connection, so a 410 is no
-        reason to pause.
+        """Record that a bookmark has arrived.
+
+        Bookmarks keep our version fresh, so a 410 soon after one was not caused by a renewal, and does not pause
+        renewals.
         """
         self._bookmark_at = now
 
@@ -49,8 +51,10 @@ class Renewals:
         self._renewed_from = version
 
     def on_clean_end(self, due: float, now: float) -> None:
-        """Record that the server ended a watch that was due at `due`. Pause renewals if a trial watch ended at another
-        time.
+        """Record that the server ended a watch normally. `due` is when its `timeoutSeconds` expired.
+
+        If the watch was a trial (deliberately not renewed) and ended more than two seconds before or after `due`,
+        the server ignores `timeoutSeconds`, so renewals are paused.
         """
         if self._on_trial and abs(now - due) > _ON_TIME_SECONDS:
             self._paused_until = now + PAUSE_SECONDS
@@ -59,15 +63,16 @@ class Renewals:
     def on_broken_end(self, *, first_without_end: bool) -> None:
         """Record that a watch failed or was abandoned.
 
-        If it was the first watch in a row to stay silent past its end time (`first_without_end`), the next watch is
-        a trial.
+        `first_without_end` says that the watch outlasted its `timeoutSeconds`, and that it is the first failed watch
+        in a row. The next watch is then a trial: it is not renewed, to find out when the server ends it.
         """
         self._on_trial = first_without_end
 
     def on_error(self, version: str, now: float, *, expired: bool) -> None:
-        """Record that a watch from `version` failed.
+        """Record that a watch from `version` failed. `expired` says that the error was 410 Gone.
 
-        Pause renewals if a renewal let that version expire (`expired`).
+        If the server sends no bookmarks, a 410 pauses renewals if it was the response to a renewal, and extends a
+        pause that is already in effect.
         """
         costs_a_list = version == self._renewed_from or now < self._paused_until
         if expired and costs_a_list and now > self._bookmark_at + _BOOKMARK_SECONDS:

@@ -166,7 +166,7 @@ class IndexData(Generic[T]):
             # The object stays in the store but not in this index. A bug in one index function must not hide the object
             # from all other readers.
             logged = self.failed.get(key)
-            # first, so that a `require_complete` read in another thread raises
+            # Record the failure before removing the object, so that a `require_complete` read in another thread raises.
             self.failed[key] = item.resource_version
             self._unindex(key)
             if logged != item.resource_version:
@@ -174,7 +174,7 @@ class IndexData(Generic[T]):
                 self.errors.error(error, message, self.name, key, extra={"key": key})
             return
         before = self.by_key.get(key, ())
-        # Add before removing, so that another thread always finds the object under a value that it keeps.
+        # Add before removing, so that another thread never misses the object under a value that has not changed.
         for value in found:
             self.buckets.setdefault(value, {})[key] = item
         for value in before:
@@ -349,7 +349,10 @@ def _arrival(event: Item[T] | Withheld) -> Change[T]:
 
 
 def _delete_of(key: str, before: QuarantinedItem[T]) -> tuple[Delta[T], ...]:
-    """Return the delete for a quarantined object. Only handlers that saw a valid state of the object receive it."""
+    """Return the delete for a quarantined object, or nothing if the store never had a valid state of the object.
+
+    Only handlers that saw a valid state receive the delete.
+    """
     if before.last_good is None:
         return ()
     return (Delta(key, Removed(before.last_good.object, True), was_withheld=True),)
@@ -395,5 +398,5 @@ def unchanged(old: Item[T], new: Item[T]) -> bool:
         return True
     try:  # the digests may differ only because a gateway reformatted the JSON
         return old.labels == new.labels and bool(one == other)
-    except Exception:  # noqa: BLE001 - a user's __eq__ that raises says nothing: take it for a change
+    except Exception:  # noqa: BLE001 - if a user's __eq__ raises, assume that the object has changed
         return False

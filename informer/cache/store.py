@@ -133,7 +133,10 @@ class Cache(Generic[T]):
         sensitive: bool = False,
         tasks: BackgroundTasks | None = None,
     ) -> None:
-        """Add an index. A small store is indexed at once, and a large one in time slices by a new task in `tasks`.
+        """Add an index.
+
+        If indexing the stored objects takes longer than one time slice, a new task in `tasks` finishes it. Without
+        `tasks`, the index is always built at once.
 
         Raises:
             ValueError: An index with this name already exists.

@@ -205,7 +205,8 @@ class StreamBrokenError(ApiError):
 
 
 class NotFoundError(InformerError, KeyError):
-    """The object is not in the cache, because it did not exist at the cache's resource version.
+    """The object is not in the cache, because it did not exist at the cache's resource version or the informer does not
+    select it.
 
     This is also a `KeyError`. An object that exists but is invalid raises `QuarantinedError` instead.
     """
@@ -256,14 +257,17 @@ class QuarantinedError(InformerError):
 
 
 class SyncError(InformerError):
-    """An informer did not sync in time, or the server kept rejecting its requests.
+    """An informer or a handler did not sync in time, or the informer stopped or kept being rejected before it synced.
 
-    The message names each informer that has not synced, together with its last error.
+    For informers, the message names each one that has not synced, together with its last error.
     """
 
 
 class AllObjectsBadError(InformerError):
-    """Every object of a resource is invalid, which usually indicates a mistake in a check, the model or `decode`."""
+    """Every object of a resource is invalid, which usually indicates a mistake in a check, the model or `decode`.
+
+    This error is not raised; `Quarantine.failure` returns it.
+    """
 
 
 class TooManyBadObjectsError(InformerError):

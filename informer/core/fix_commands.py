@@ -256,8 +256,8 @@ def _json_object(members: Mapping[str, Any]) -> str:
 def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapping[Path, NewValue]) -> str | None:
     """Return a JSON patch that first tests the current values, because list items may have moved in the meantime.
 
-    A value that cannot be tested is covered by a test of the `resourceVersion`. Return None if that is unknown, or if
-    kubectl could not parse a field name.
+    If a value cannot be tested and `_needs_version_test` says so, the `resourceVersion` is tested instead. Return None
+    if that version is needed but unknown, or if kubectl could not parse a field name.
     """
     tests: dict[str, str] = {}
     changes = []

@@ -71,7 +71,10 @@ class NewValue(NamedTuple):
 
 
 def for_scripts(problem: Problem, variable: str) -> NewValue:
-    """Return the form that `QuarantinedObject.fix_commands()` uses: a pipeline, except for Kubernetes' own formats."""
+    """Return the value as `QuarantinedObject.fix_commands()` writes it.
+
+    That is a `sed` pipeline, except for a duration, quantity or timestamp string, which needs no escaping.
+    """
     message = _message(problem)
     if _is_string_only(problem) and problem.expected in FORMATS:
         return NewValue(f'"{_expansion(variable, message)}"')

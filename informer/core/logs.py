@@ -48,7 +48,10 @@ def current_server() -> str:
 
 @contextmanager
 def working_for(server: str) -> Iterator[None]:
-    """Attribute the log records of a block, and of the tasks that it starts, to an API server, unless that is empty."""
+    """Attribute the log records of a block, and of the tasks that it starts, to the API server at `server`.
+
+    If `server` is empty, the records name no server.
+    """
     key = object()
     _in_use[key] = server, asyncio.get_running_loop()
     token = _server.set(server)
@@ -70,7 +73,7 @@ def _name_the_server(record: logging.LogRecord) -> bool:
 
 
 def _escape(record: logging.LogRecord) -> bool:
-    """Escape unprintable characters in a record's message, `key` field and traceback. Other records stay unchanged."""
+    """Escape any unprintable characters in a record's message, `key` field and traceback."""
     # A filter must not raise into the code that logs. The handler will meet the same error and report it.
     with suppress(Exception):
         if isinstance(key := getattr(record, "key", None), str):

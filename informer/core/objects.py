@@ -40,8 +40,9 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
     result affects neither the cache nor other readers. Two objects are equal if their bytes are equal.
 
     Attributes:
-        raw: The JSON as the server sent it. Items in a list of a built-in kind have no `kind` and `apiVersion`
-            (kubernetes#3030); use the `Resource` for those.
+        raw: The JSON as the server sent it, except that `managed_fields=False` removes `metadata.managedFields`. Items
+            in a list of a built-in kind have no `kind` and `apiVersion` (kubernetes#3030); use the `Resource` for
+            those.
         name: The object's `metadata.name`.
         namespace: The object's `metadata.namespace`, or an empty string if the object is cluster-scoped.
         uid: The object's `metadata.uid`.

@@ -28,7 +28,8 @@ _REASON_LIMIT = 400
 # Matches a JSON escape such as `\u003c`, which Go writes for `<`, `>` and `&`. The last alternative consumes other
 # escapes, so that the text after an escaped backslash is not mistaken for an escape.
 _ESCAPE = re.compile(r"\\(?:u00([2-7][0-9a-fA-F])|.)", re.DOTALL)
-_DECODED = 6 * _VALUE_LIMIT  # A longer value would be truncated even if it consisted only of six-character escapes.
+# Longer input is not unescaped: it would be truncated even if it consisted only of six-character escapes.
+_DECODED = 6 * _VALUE_LIMIT
 
 
 def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
@@ -46,7 +47,9 @@ def excerpt(text: str, limit: int = _VALUE_LIMIT) -> str:
 
 
 def _path(parts: Iterable[str | int]) -> Path:
-    """Convert a path to a tuple. Validating it here reports a mistake in the check, not later in the logging code."""
+    """Convert a path to a tuple. Validate it, so that a wrong path fails in the check and not later in the logging
+    code.
+    """
     path = tuple(parts)
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
@@ -98,8 +101,8 @@ class Problem:
     Attributes:
         path: The field path, such as `("spec", "groups", 1, "tenant")`. Empty if the decoder does not name the
             field.
-        value: The invalid value as JSON. A long value is truncated and is then no longer valid JSON. Empty only if
-            the field is missing or the resource is sensitive.
+        value: The invalid value as JSON. A long value is truncated and is then no longer valid JSON. Empty if the field
+            is missing or unknown, or if the resource is sensitive.
         reason: Why the value is invalid.
         expected: A short description of a valid value, such as `a duration such as 10m`.
         expected_is_constant: Whether `expected` is independent of the object's contents. Only then is it shown for a

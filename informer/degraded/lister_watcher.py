@@ -140,7 +140,7 @@ class DegradedListerWatcher(Generic[T_co]):
         self._quarantine = Quarantine() if quarantine is None else quarantine
         self._bad = self._quarantine.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()
-        self._warned = False  # whether misspelled check paths have been looked for
+        self._warned = False  # whether the one-time search for typos in the checks' field paths is done
 
     @property
     def resource(self) -> Resource:
@@ -153,8 +153,15 @@ class DegradedListerWatcher(Generic[T_co]):
         return getattr(self._source, "shard", None)
 
     def selects(self, namespace: str, labels: Mapping[str, str], uid: str = "", /) -> bool | None:
-        """Return whether the wrapped source would serve an object with this namespace, labels and UID, or None if
-        unknown.
+        """Return whether the wrapped source would serve an object.
+
+        Args:
+            namespace: The object's namespace.
+            labels: The object's labels.
+            uid: The object's UID.
+
+        Returns:
+            True or False, or None if the wrapped source cannot tell or has no `selects` method.
         """
         selects = getattr(self._source, "selects", None)
         return None if selects is None else cast("bool | None", selects(namespace, labels, uid))

@@ -60,7 +60,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     mapping, an empty quarantine is falsy, so test an optional quarantine with `is None`.
 
     Args:
-        remind_every: The number of seconds between two ERROR lines about the same object, on the event loop's clock.
+        remind_every: The number of seconds between two reminders (ERROR lines) about the same object, on the event
+            loop's clock. At most 100 objects are logged in that time, so in a larger quarantine each is repeated less
+            often.
         max_entries: If more objects than this are quarantined at the end of a complete list, that list fails with
             `TooManyBadObjectsError`. None means no limit.
         max_bytes: The total size of the JSON that is kept for `QuarantinedObject.to_dict`. Beyond it, the oldest
@@ -129,8 +131,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
     def failure(self) -> InformerError | None:
         """The error that makes the informer's health `failing`, or None if only individual objects are affected.
 
-        There is such an error if more than `max_entries` objects are quarantined, if there are several objects and
-        all of them are quarantined, or if the reminders in the log have stopped working.
+        There is such an error if more than `max_entries` objects are quarantined, if several objects are quarantined
+        and the source has had no valid object since the start of its last complete list, or if the reminders in the log
+        have stopped working.
         """
         if self._max_entries is not None and len(self) > self._max_entries:
             return TooManyBadObjectsError(len(self), self._max_entries)
@@ -265,8 +268,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         self._notify(transition, entry)
 
     def mark(self) -> int:
-        """Return the sequence number of the latest entry update. A list takes it at its start and passes it to
-        `clear_missing`.
+        """Return the sequence number of the latest entry update.
+
+        A list reads this number when it starts, and passes it to `clear_missing` when it is complete.
         """
         return self._count
 

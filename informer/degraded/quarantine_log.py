@@ -1,7 +1,8 @@
 """Logs quarantined objects, with rate limits that keep them visible without flooding the log.
 
-An object is logged when it is quarantined, when it starts terminating, and then once per interval. One more line
-reports its recovery or deletion. Each record is a single printable line of less than 4 KiB.
+An object is logged when it is quarantined, when it starts terminating, and then once per interval, up to a total of
+`LINES` such lines per interval. If an object was logged, one more line reports its recovery or deletion. Each record is
+a single printable line of less than 4 KiB.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ LINES = 100
 
 _AT_ONCE = float("-inf")
 _LINE = 3900
-_KEY = 530  # a namespace of 253 characters, a slash, a name of 253
+_KEY = 530  # room for a namespace and a name of 253 characters each
 _SUMMARY = 1500
 _PATHS = 20
 

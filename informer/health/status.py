@@ -26,14 +26,17 @@ class Health:
         state: `starting` before the first sync, and `live` in normal operation. It is `stale` if the server has not
             confirmed the cache for longer than a watch can last, and `stopped` after the informer has ended. It is
             `failing` if the latest request failed, if `all_withheld` is True, or if the quarantine has a `failure`.
+            `failing` takes precedence over `starting` and `stale`.
         synced: True once the first complete list is in the cache. It stays True through outages.
         complete: True if the cache has synced, no object is quarantined, and every object had a usable key.
         quarantined: The number of quarantined objects.
         seconds_since_contact: The time since the server last confirmed the cache with a list, an event, a bookmark
             or the clean end of a watch. Opening a watch also counts, unless the preceding watches delivered nothing.
             Before the first contact, this is the time since the informer started.
-        last_error: A description of the latest failure, or None if there has been none.
-        last_error_at: The time of the latest failure, in UTC.
+        last_error: A description of the quarantine's current `failure`, or else of the latest failed request or the
+            exception that stopped the informer. A failed request is still described after the informer has recovered.
+            None if nothing has failed.
+        last_error_at: The time of the latest failed request or of that exception, in UTC, or None.
         consecutive_failures: The number of failed requests since the server was last known to be healthy.
         all_withheld: True if there are several objects and all of them are quarantined. That suggests a wrong check
             or `decode` function.
@@ -77,7 +80,8 @@ def combine(namespaces: Mapping[str, Health], *, synced: bool, complete: bool, e
         quarantined=quarantined,
         seconds_since_contact=max(health.seconds_since_contact for health in namespaces.values()),
         last_error=worst.last_error and f"in {name}: {worst.last_error}",
-        # One namespace with only invalid objects does not suggest a wrong check, so all namespaces must be empty.
+        # One namespace with only invalid objects does not suggest a wrong check, so this is True only if no namespace
+        # has a valid object.
         all_withheld=quarantined > 1 and empty,
         installed=all(health.installed for health in namespaces.values()),
         namespaces=namespaces,
@@ -115,8 +119,8 @@ class ConnectionStatus:
     def confirmed(self, *, by_open_watch: bool = False) -> None:
         """Record that the cache is up to date.
 
-        If an open watch confirmed the cache, that watch is the first of the two that `watch_opened` counts as
-        contact.
+        `watch_opened` counts only two watches after a confirmation as contact. If the confirmation came from a watch
+        that is still open (`by_open_watch`), that watch is the first of the two.
         """
         self.last_contact = self.clock()
         self._opened = int(by_open_watch)

@@ -149,7 +149,9 @@ class InformerFactory:
     async def __aexit__(
         self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /
     ) -> None:
-        """Stop all informers within a second. If an unexpected exception stopped an informer, raise that exception."""
+        """Stop all informers, normally within a second. If an unexpected exception stopped an informer, raise that
+        exception.
+        """
         await self._lifetime.__aexit__(et, e, tb)
 
     async def start(self) -> None:
@@ -161,10 +163,10 @@ class InformerFactory:
         await self._new_lifetime().start("lifetime of informers", self._on_failure)
 
     async def stop(self) -> None:
-        """Stop all informers of a factory that was started with `start()`, within a second.
+        """Stop all informers of a factory that was started with `start()`, normally within a second.
 
-        This is idempotent, and is a no-op before the start. It does not raise an informer's exception; `stopped()`
-        returns that.
+        A handler that suppresses its cancellation delays the stop. This is idempotent, and is a no-op before the start.
+        It does not raise an informer's exception; `stopped()` returns that.
 
         Raises:
             RuntimeError: The factory is running in an `async with` block.
@@ -261,7 +263,7 @@ class InformerFactory:
                 a msgspec Struct, a pydantic model, or a generated client class such as `V1Pod`. An object that does
                 not fit the class is quarantined. By default, they receive a `KubeObject`.
             decode: An alternative to `model`: a function that converts a `KubeObject` into the value to cache. Only
-                that value is stored. If the function raises, the object is quarantined.
+                that value is stored. If the function raises or returns None, the object is quarantined.
             namespace: One namespace, a collection of namespaces, or None for all. A collection gives one lister and
                 one set of handlers, and requires RBAC permissions only in those namespaces.
                 `SharedInformer.add_namespace` can extend it later.
@@ -343,8 +345,8 @@ class InformerFactory:
             informer: An informer that this factory has returned.
 
         Raises:
-            RuntimeError: A controller, singleton or `Drainer` depends on the informer's events. Code that only reads
-                the lister cannot be detected.
+            RuntimeError: A controller, a singleton (see `Manager.singleton`) or a `Drainer` depends on the informer's
+                events. Code that only reads the lister cannot be detected.
             ValueError: The informer does not belong to this factory.
             TypeError: The argument is not an informer.
         """
@@ -438,8 +440,8 @@ class InformerFactory:
             timeout: The maximum number of seconds to wait for all informers together, or None to wait indefinitely.
 
         Raises:
-            SyncError: The timeout expired or the server kept rejecting requests. The message names each informer
-                that has not synced, with its last error.
+            SyncError: The timeout expired, the server kept rejecting requests, or an informer stopped before it had
+                synced. The message names each informer that has not synced, with its last error.
         """
         await waiting.for_sync_of_all([scope for one in self.informers for scope in one.scopes.values()], timeout)
 

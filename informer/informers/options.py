@@ -22,27 +22,29 @@ class InformerOptions:
 
     Attributes:
         initial_list: How the first list and every relist are fetched. `list` uses paginated list requests. `stream`
-            uses a streaming list, which spares the server and the client a large response. Kubernetes 1.32 and later
-            support it; with another server, the informer falls back to `list` within 60 s. `auto` is like `stream`,
-            but falls back after 10 s.
+            uses a streaming list, which spares the server and the client a large response. It needs the server's
+            `WatchList` feature gate, which is on by default from Kubernetes 1.32, except in 1.33. Without it, the
+            informer falls back to `list` within 60 s. `auto` is like `stream`, but falls back after 10 s.
         consistent_first_list: If False, the server may serve the first list from its watch cache
             (`resourceVersion=0`). That reduces the load on etcd in large clusters before Kubernetes 1.31, but the
             informer may then sync with objects that are missing or outdated.
         resync_period: The number of seconds between resyncs, in which every handler receives every cached object
             again without any request. None disables resyncs.
-        max_backlog: If more changes than this are queued for a handler, they are merged by key.
+        max_backlog: If more changes than this are queued for a handler, they are merged by key, so the handler skips
+            intermediate states. The changes of a single list may exceed this number.
         registry: The Prometheus registry to publish metrics on, or None for no metrics.
         relist_period: The number of seconds between periodic lists, with 10 % of jitter, or None for no periodic
-            lists. Handlers receive only the differences. This is the only way to recover from an event that was
-            silently lost.
+            lists. Handlers receive only the differences. This is the only automatic way to recover from an event that
+            was silently lost.
         request_timeout: The number of seconds that the server may take for one page of a list, or for opening a
             watch. Raising it also raises the 60 s and 10 s of `initial_list` in proportion.
         watch_timeout: The server is asked to end each watch after a random time between this number of seconds and
-            twice as long. Independently of that, a watch that is silent for about 75 s is reconnected.
+            twice as long. Independently of that, a watch of an API server is normally reconnected after about 75 s of
+            silence.
         max_bad: A list with more invalid objects than this fails, and the cache stays as it was. None means no
             limit. This applies to a factory's informers; for your own `Quarantine`, use its `max_entries`.
         on_unhealthy: Called on the event loop with the `Health` when the server has not confirmed the cache for
-            `unhealthy_after` seconds. It is called once per such outage.
+            `unhealthy_after` seconds. It is called once per such outage, and may be a coroutine function.
         unhealthy_after: The number of seconds without confirmation after which `on_unhealthy` is called.
         name: Distinguishes informers of the same resource in metrics, log lines, errors and probes. A factory
             appends the selection, such as `ns=shop labels=app=web`.

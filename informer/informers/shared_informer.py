@@ -62,7 +62,8 @@ class SharedInformer(Generic[T]):
     Server errors, network errors, missing RBAC permissions and invalid objects never stop an informer. It retries
     failed requests with exponential backoff, and reports all of these in `health`.
 
-    Only a programming error stops an informer. In that case the `async with` block is cancelled and raises the original
+    Only a programming error stops an informer, such as an `AttributeError`, `NameError` or `TypeError` from its source
+    (a handler's exceptions are only logged). In that case the `async with` block is cancelled and raises the original
     exception. After `start()`, the exception is passed to `on_failure` and returned by `stopped()` instead.
 
     Args:
@@ -142,7 +143,7 @@ class SharedInformer(Generic[T]):
     async def __aexit__(
         self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /
     ) -> None:
-        """Stop the informer within a second. If an unexpected exception stopped it, raise that exception."""
+        """Stop the informer, normally within a second. If an unexpected exception stopped it, raise that exception."""
         assert self._lifetime is not None
         await self._lifetime.__aexit__(et, e, tb)
 
@@ -165,10 +166,10 @@ class SharedInformer(Generic[T]):
             self._begin(lifetime)
 
     async def stop(self) -> None:
-        """Stop an informer that was started with `start()`, within a second.
+        """Stop an informer that was started with `start()`, normally within a second.
 
-        This is idempotent, and is a no-op before the start. It does not raise the informer's exception; `stopped()`
-        returns that.
+        A handler that suppresses its cancellation delays the stop. This is idempotent, and is a no-op before the start.
+        It does not raise the informer's exception; `stopped()` returns that.
 
         Raises:
             RuntimeError: The informer is running in an `async with` block, or belongs to a factory. For a factory's
@@ -309,9 +310,10 @@ class SharedInformer(Generic[T]):
     ) -> Registration:
         """Add an event handler, before or after the informer has started.
 
-        The handler first receives an add for every cached object, which takes O(objects), and then every change. Its
-        calls are made one at a time and in order, and it never delays another handler. A change is in the cache
-        before any handler is called for it.
+        The handler first receives an add for every cached object, which takes O(objects), and then every change. If the
+        handler falls more than `InformerOptions.max_backlog` changes behind, the pending changes are merged by key. Its
+        calls are made one at a time and in order, and other handlers do not wait for its queue. A change is in the
+        cache before any handler is called for it.
 
         Each callback may be a plain function or a coroutine function. A plain function runs on the event loop and
         must not block, unless `in_thread` is True. If a callback raises, the error is logged and delivery continues.
@@ -322,10 +324,12 @@ class SharedInformer(Generic[T]):
                 object replaces any state that the handler saw before the quarantine.
             on_update: Called with the old and the new state. In a resync, both are the same object.
             on_delete: Called with the last known state of an object that was deleted or no longer matches the
-                selectors.
+                selectors. For a quarantined object, it is called only if this handler saw a valid state, and with
+                that state.
             on_change: Called for every change, with an `Added`, `Updated`, `Removed` or `Quarantined`.
-            on_quarantined: Called for an object that still exists but is invalid, with the state that was cached
-                until now (or None) and the quarantine entry.
+            on_quarantined: Called for an object that still exists but is invalid, with the state that was cached until
+                now (or None) and the quarantine entry. It is called again if the object's problems, finalizers or
+                deletion timestamp change.
             in_thread: If True, the callbacks run in a thread that belongs to this handler, so they may block.
             name: The handler's name in log lines. The default is the name of its first callback.
 
@@ -372,8 +376,9 @@ class SharedInformer(Generic[T]):
     def changes(self) -> AbstractAsyncContextManager[AsyncIterator[Change[T]]]:
         """Return an async context manager that yields an async iterator of the cache's changes.
 
-        The iterator first yields an `Added` for every cached object, which takes O(objects). It ends when the
-        informer stops or the context is left.
+        The iterator first yields an `Added` for every cached object, which takes O(objects), and then every change.
+        Beyond `InformerOptions.max_backlog`, pending changes are merged by key. The iterator ends when the informer
+        stops or the context is left.
 
         Raises:
             InformerError: The informer has already stopped. The iterator also raises this if an unexpected exception
@@ -413,8 +418,8 @@ class SharedInformer(Generic[T]):
             timeout: The maximum number of seconds to wait, or None to wait indefinitely.
 
         Raises:
-            SyncError: The timeout expired, or the server kept rejecting requests. The message includes the last
-                error.
+            SyncError: The timeout expired, the server kept rejecting requests, or the informer stopped before it had
+                synced. The message includes the last error.
             InformerError: The informer has not been started, or was removed from its factory.
         """
         self._require_started()
@@ -430,7 +435,7 @@ class SharedInformer(Generic[T]):
         return not self._removed and all(scope.cache.readable for scope in self._all())
 
     def sync_error_text(self) -> str:
-        """Return one line that explains why this informer has not synced."""
+        """Return one line that explains why this informer has not synced, or an empty string if it is `readable`."""
         return "; ".join(scope.sync_error_text() for scope in self._all() if not scope.cache.readable)
 
     def selects(self, obj: object, /) -> bool | None:
@@ -471,6 +476,7 @@ class SharedInformer(Generic[T]):
         Raises:
             ValueError: The version is not a decimal number, so it cannot be compared.
             TimeoutError: The timeout expired.
+            NotFollowedError: The informer watches a list of namespaces that does not include the object's namespace.
             InformerError: The informer has not been started, or stopped before it reached the version.
         """
         self._require_started()
@@ -495,8 +501,8 @@ class SharedInformer(Generic[T]):
         Args:
             key: The object's key, as in `obj.key`: `namespace/name`, or `name` for a cluster-scoped object.
             predicate: Called on the event loop with each state that reaches the cache, or with None if the object
-                does not exist. It is not called while the object is quarantined. Its exceptions propagate to the
-                caller.
+                does not exist. It is not called before the cache has synced, or while the object is quarantined. Its
+                exceptions propagate to the caller.
             timeout: The maximum number of seconds to wait, or None to wait indefinitely.
 
         Returns:
@@ -507,6 +513,7 @@ class SharedInformer(Generic[T]):
                 resource.
             TypeError: `predicate` is a coroutine function.
             TimeoutError: The timeout expired.
+            NotFollowedError: The informer watches a list of namespaces that does not include the object's namespace.
             InformerError: The informer has not been started, or stopped before the predicate was true.
         """
         self._require_started()
@@ -606,10 +613,10 @@ class SharedInformer(Generic[T]):
         """List the most recent state from the server, and wait until it is in the cache.
 
         Handlers receive the differences as ordinary changes, and quarantined objects are validated again. The cost
-        is that of a full list.
+        is that of a full list. A failed list is retried, and this method has no timeout.
 
         Raises:
-            InformerError: The informer is not running.
+            InformerError: The informer is not running, or stopped before the list was complete.
         """
         if not self._begun or self._ending:
             raise InformerError(f"the informer of {self.name} is not running")
@@ -630,7 +637,10 @@ class SharedInformer(Generic[T]):
 
     @property
     def quarantines(self) -> Sequence[Quarantine]:
-        """The informer's quarantines: one per watch, or none if its source is not a `DegradedListerWatcher`."""
+        """The informer's quarantines: one for each namespace if it watches a list of namespaces, and otherwise one.
+
+        There are none if the source is not a `DegradedListerWatcher`.
+        """
         return [scope.quarantine for scope in self._all() if scope.quarantine is not None]
 
     @property

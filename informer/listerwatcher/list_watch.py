@@ -105,6 +105,9 @@ class ListWatch:
     async def list(self, options: ListOptions, /) -> Page[KubeObject]:
         """Call the list function and return its result as a page.
 
+        Args:
+            options: The options to pass to the list function.
+
         Raises:
             TimeoutError: The function did not return within `options.request_timeout` seconds.
             TypeError: The function is not a coroutine function, or its result lacks the items or the version.
@@ -158,6 +161,9 @@ class ListWatch:
 
     def watch(self, options: WatchOptions, /) -> AbstractAsyncContextManager[AsyncIterator[Event[KubeObject]]]:
         """Return a context manager that yields the events of the watch function, and closes its generator on exit.
+
+        Args:
+            options: The options to pass to the watch function.
 
         Raises:
             ApiError: The function yielded an `ERROR` event. Also raised, with status 422, if `options` asks for a

@@ -16,7 +16,10 @@ from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, On
 T = TypeVar("T")
 
 EMPTY_PAGES = 100
-"""The number of empty pages after which a list fails. A few empty pages are legal, but each one costs a request."""
+"""The number of empty pages after which a list fails. A few empty pages are legal, but each one costs a request.
+
+A page does not count if the server sent objects and a filter in the client dropped them.
+"""
 
 
 async def list_each(source: ListerWatcher[T], options: ListOptions, on_item: OnItem[T]) -> Page[T]:

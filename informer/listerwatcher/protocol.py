@@ -131,7 +131,8 @@ class ListOptions:
 
     Attributes:
         resource_version: None or `""` asks for the most recent state, `"0"` for any state that the server has
-            cached, and any other version for a state that is not older than that version.
+            cached, and any other version for a state that is not older than that version. Together with a `limit`,
+            however, an API server returns exactly that version.
         limit: The maximum number of items in the page, or None for all items in one response.
         continue_token: The token from the previous page. The API server rejects a token together with a
             `resource_version`, so the two are never sent together.
