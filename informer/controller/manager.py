@@ -279,7 +279,9 @@ class Manager:
             ConfigError: No usable kubeconfig or service account was found.
         """
         if self._host is not None or self._body is not None:
-            raise RuntimeError(f"manager {self.name} was used before; make a new one")
+            raise RuntimeError(
+                f"manager {self.name} was used before; make a new one. Inside `async with`, call run(), not start()"
+            )
         entered = asyncio.get_running_loop().create_future()
         self._host = create_task(self._run_without_body(entered), name=f"manager {self.name}")
         try:

@@ -10,7 +10,7 @@ from types import ModuleType
 
 import pytest
 
-from tests.docs.pages import DOCS, PAGES, README, ROOT, page
+from tests.docs.pages import DOCS, PAGES, README, ROOT, blocks, page
 from tests.members import members
 
 WRITTEN_BY_THE_BENCH = {"performance"}
@@ -39,6 +39,13 @@ def test_addresses() -> None:
 def test_plain_markdown(name: str) -> None:
     """When a code host shows a page, no directive of Sphinx should stand in it as text."""
     assert not re.findall(r"^(?:```|:::)\{.*|\{[a-z]+\}`.*", page(name), re.MULTILINE)
+
+
+@pytest.mark.parametrize("name", sorted({*PAGES} - {README}))
+def test_width(name: str) -> None:
+    """When the site shows a program, it should fit in 88 columns. Output in `text` and `console` blocks is wrapped."""
+    programs = [text for language in ("python", "sh", "yaml", "dockerfile") for text in blocks(name, language)]
+    assert [line for text in programs for line in text.splitlines() if len(line) > 88] == []
 
 
 def reference() -> Iterator[tuple[str, object, set[str]]]:
