@@ -1,0 +1,80 @@
+"""Which known state may be used to skip a write, while a cache lags behind or does not cover the object."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from informer.testing import faults, match
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, website
+from tests.controller.writes.stepping import stepping, warnings
+
+CHANGE = {"data": {"a": "changed"}}
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    return server.create(WEBSITES, website())
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [({}, "patch"), ({"label_selector": "a=b"}, "patch, patch"), ({"namespace": "other"}, "patch, patch")],
+    ids=["selected", "not selected", "another namespace"],
+)
+async def test_a_repeat_before_the_cache_has_the_first(server, options, expected):
+    """When a write is repeated at once, it should be skipped only if an informer would report a change in between."""
+    server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b"changed" in line), times=None)
+
+    async def twice(context):
+        for _ in range(2):
+            await context.patch_object(CONFIG_MAPS, "c", CHANGE)
+
+    async with stepping(server, owning(**options)) as step:
+        assert await step.sends(twice) == expected
+
+
+async def test_a_repeat_after_the_cache_has_lost_the_object(server):
+    """When the cache has passed our write and no longer has the object, the repeat should be sent."""
+
+    async def act(context):
+        await context.apply(CONFIG_MAPS, config_map("d"), owned=False)
+        server.delete(CONFIG_MAPS, "d", namespace="shop")
+        await asyncio.sleep(1)
+        await context.apply(CONFIG_MAPS, config_map("d"), owned=False)
+
+    async with stepping(server, owning()) as step:
+        await step(act)
+    assert step.requests.startswith("apply, apply")
+
+
+async def test_the_uid_of_a_write_that_the_cache_lacks(server):
+    """When an earlier reconcile created an object that the cache has not seen, a delete should name that object's uid."""
+    server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b'"d"' in line), times=None)
+    server.watch_rules.bookmark_period = None
+    async with stepping(server, owning()) as step:
+        made = await step(lambda context: context.apply(CONFIG_MAPS, config_map("d")))
+        await step(lambda context: context.delete(CONFIG_MAPS, "d"))
+    assert [made.uid.encode() in one.body for one in server.requests if one.verb == "delete"] == [True]
+
+
+async def test_progress_in_another_field_each_time(server, caplog):
+    """When a long series of reconciles never changes the same field twice in a row, it should not be called a hot loop."""
+    steps = count()
+
+    async def reconcile(_, context):
+        step = next(steps)
+        if step < 25:
+            await context.patch({"spec": {"size": step}} if step % 2 else {"metadata": {"labels": {"n": str(step)}}})
+        else:
+            await context.patch_status({"step": step})
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(1.5)
+        assert warnings(caplog) == []
+        await asyncio.sleep(1)
+    (text,) = warnings(caplog)
+    assert "'status.step'" in text

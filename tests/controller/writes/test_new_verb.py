@@ -1,0 +1,56 @@
+"""A verb that implements nothing but its request still gets the safeguards of the pipeline."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from informer import ApiError
+from informer.controller.writes.encode.body import encode_patch
+from informer.controller.writes.pipeline import execute
+from informer.controller.writes.send.request import Request
+from informer.controller.writes.verb import Verb
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, operating, owning, reference, website
+from tests.controller.writes.stepping import after_writes, warnings
+
+
+class Trial(Verb):
+    def __init__(self, context, patch):
+        body = encode_patch(context._reconcile, CONFIG_MAPS, "shop/c", patch)
+        super().__init__(context._reconcile, CONFIG_MAPS, "shop/c", body, digest=hash(str(body)))
+
+    async def request(self, attempt):
+        return Request.merge_patch(attempt.body)
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    site = server.create(WEBSITES, website())
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site)]))
+    return site
+
+
+async def test_the_owner_check(server, site):
+    """When the body names only an owner that is gone, it should not be sent."""
+    patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}}
+    with pytest.raises(ApiError, match="its owner Website gone"):
+        await once(server, lambda _, context: execute(Trial(context, patch)))
+
+
+@pytest.mark.parametrize("problem", ["fight", "hot loop"])
+async def test_the_warnings(server, caplog, problem):
+    """When the write keeps being undone, or keeps triggering the next reconcile, one warning should name the field."""
+    numbers = count()
+    if problem == "fight":
+        after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": "x"}}, namespace="shop"))
+
+    async def reconcile(_, context):
+        await execute(Trial(context, {"data": {"a": "ours" if problem == "fight" else str(next(numbers))}}))
+
+    async with operating(server, reconcile, owning()):
+        await asyncio.sleep(10 if problem == "fight" else 2)
+    (text,) = warnings(caplog)
+    assert "'data.a'" in text
+    assert ("keeps repeating a write" if problem == "fight" else "causes the next run") in text

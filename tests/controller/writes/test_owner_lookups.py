@@ -1,0 +1,159 @@
+"""How owners are looked up, and how an object that a finalizer created gets its owner later."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from attrs import evolve
+
+from informer import ApiError
+from informer.testing import match
+from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, config_map, owners, reference, website
+from tests.controller.writes.collector import Collector
+from tests.controller.writes.stepping import BROKEN, FORBIDDEN, is_write, stepping, warnings
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    server.add_resource(SECRETS)
+    server.add_resource(NODES)
+    return server.create(WEBSITES, website())
+
+
+@pytest.fixture
+def parent(server):
+    return reference(server.create(SECRETS, {"metadata": {"name": "parent", "namespace": "shop"}}))
+
+
+def owned_by(*references):
+    return lambda context: context.apply(CONFIG_MAPS, config_map(ownerReferences=[*references]), adopt=True)
+
+
+def watching_secrets(manager, _):
+    manager.factory.informer(SECRETS)
+
+
+@pytest.mark.parametrize(
+    ("is_watched", "exists", "expected"),
+    [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
+)
+async def test_when_an_owner_is_read(server, parent, is_watched, exists, expected):
+    """When an owner is cached, that should be enough for a new object, but not for one that could be lost."""
+    if exists:
+        server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+    def setup(manager, _):
+        for resource in (CONFIG_MAPS, SECRETS)[: 1 + is_watched]:
+            manager.factory.informer(resource)
+
+    async with stepping(server, setup) as step:
+        assert (await step.sends(owned_by(parent))).removeprefix("peek, ") == expected
+
+
+async def test_an_owner_that_the_cache_has_not_seen(server, parent):
+    """When the cache still has a predecessor of the owner, the owner should be read."""
+    async with stepping(server, watching_secrets) as step:
+        await asyncio.sleep(1)
+        with server.drop_events():
+            server.delete(SECRETS, "parent", namespace="shop")
+            new = server.create(SECRETS, {"metadata": {"name": "parent", "namespace": "shop"}})
+        assert await step.sends(owned_by(reference(new))) == "list, apply!"
+
+
+async def test_an_owner_that_may_only_be_patched(server, parent):
+    """When the operator may not get an owner but may patch it, a dry run should show that the owner is gone."""
+    server.forbid(SECRETS, "get")
+    server.delete(SECRETS, "parent", namespace="shop")
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="its owner Secret parent is gone"):
+            await step(owned_by(parent))
+    assert step.requests == "get 403, peek 404"
+
+
+@pytest.mark.parametrize("request_for", ["the owner", "discovery"])
+async def test_an_owner_that_cannot_be_looked_up(server, parent, request_for):
+    """When looking up an owner fails with a server error, the write should fail and not trust the caller."""
+    path = "/api/v1" if request_for == "discovery" else SECRETS.path("shop", "parent")
+    server.faults.add(match(when=lambda one: one.path == path), BROKEN)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="500"):
+            await step(owned_by(parent))
+
+
+@pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
+async def test_a_watched_owner_becomes_forbidden(server, site, parent, owner):
+    """When an owner that an informer watches may no longer be read, the write should fail and not trust the cache."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    resource = SECRETS if owner == "a watched one" else WEBSITES
+
+    async def act(context):
+        server.faults.add(match(resource=resource), FORBIDDEN, times=None)
+        if resource is WEBSITES:  # a write with an unknown outcome makes the cached state unusable
+            server.faults.clear()
+            server.faults.add(match("patch", WEBSITES), BROKEN)
+            await asyncio.gather(context.patch({"spec": {"size": 1}}), return_exceptions=True)
+            server.faults.add(match(resource=resource), FORBIDDEN, times=None)
+        await owned_by(parent if resource is SECRETS else reference(site))(context)
+
+    async with stepping(server, watching_secrets) as step:
+        with pytest.raises(ApiError, match="403"):
+            await step(act)
+
+
+async def test_an_owner_in_another_api_version(server):
+    """When a reference names another API version than the informer, the owner should be found in that informer's cache."""
+    old = evolve(SECRETS, group="example.test", plural="pools", kind="Pool", version="v1beta1")
+    new = evolve(old, version="v1")
+    for resource in (old, new):
+        server.add_resource(resource)
+    owner = reference(server.create(new, {"metadata": {"name": "p", "namespace": "shop"}}), apiVersion=old.api_version)
+    async with stepping(server, lambda manager, _: manager.factory.informer(new)) as step:
+        assert await step.sends(owned_by(owner)) == "apply!"
+
+
+async def test_an_unreadable_owner_of_an_existing_object(server, parent):
+    """When an owner may not be read, it should be trusted whether the object has it already or has never had it."""
+    server.forbid(SECRETS)
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    patch = {"metadata": {"ownerReferences": [parent]}}
+
+    async def act(context):
+        result = await context.patch_object(CONFIG_MAPS, "c", patch)
+        again = {"metadata": patch["metadata"] | {"resourceVersion": result.resource_version}, "data": {"x": "y"}}
+        return await context.patch_object(CONFIG_MAPS, "c", again)
+
+    async with stepping(server) as step:
+        assert owners(await step(act)) == ["parent"]
+    assert step.requests.count("get 403") == 2
+
+
+@pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
+async def test_a_deferred_owner_that_is_not_set(server, parent, caplog, meanwhile):
+    """When an object that a finalizer created has changed hands or cannot be patched, the deletion should still finish."""
+    Collector(server, WEBSITES, CONFIG_MAPS)
+    calls = []
+
+    async def finalize(_, context):
+        calls.append(1)
+        if len(calls) > 1:
+            return
+        await context.apply(CONFIG_MAPS, config_map())
+        if meanwhile in {"deleted", "recreated"}:
+            server.delete(CONFIG_MAPS, "c", namespace="shop")
+        if meanwhile == "recreated":
+            server.create(CONFIG_MAPS, config_map(namespace="shop"))
+        if meanwhile == "given an owner":
+            server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [parent]}}, namespace="shop")
+        if meanwhile in {"forbidden", "broken"}:
+            server.faults.add(match(name="c", when=is_write), FORBIDDEN if meanwhile == "forbidden" else BROKEN)
+
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop", propagation="Foreground")
+        await asyncio.sleep(5)
+    assert server.objects(WEBSITES)[0]["metadata"]["finalizers"] == ["foregroundDeletion"]
+    expected = {"deleted": [], "given an owner": [["parent"]], "broken": [["a"]]}.get(meanwhile, [[]])
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == expected
+    assert len(warnings(caplog)) == (meanwhile in {"forbidden", "broken"})
+    assert ("gets no owner and will stay" in caplog.text) == (meanwhile == "forbidden")
