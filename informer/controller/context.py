@@ -91,7 +91,7 @@ class Context:
     # ------------------------------------------------------------------ the object being reconciled
 
     async def patch_status(self, status: Body, /, *conditions: Condition, replace: bool = False) -> None:
-        """Update the status of the object being reconciled with a JSON merge patch. A no-op is not sent.
+        """Update the status of the object being reconciled with a JSON merge patch. A known no-op is not sent.
 
         The CRD must enable the status subresource. A conflict with another writer is retried within the call.
 
@@ -116,7 +116,7 @@ class Context:
         await execute(StatusPatch(self._reconcile, resource, self.key, patch, conditions, replace=replace))
 
     async def patch(self, patch: Body, /, *, exact: bool = False) -> KubeObject:
-        """Update the object being reconciled with a JSON merge patch. A no-op is not sent.
+        """Update the object being reconciled with a JSON merge patch. A known no-op is not sent.
 
         Args:
             patch: The fields to change. None removes a field, a map is merged into the stored map, and a list replaces
@@ -307,12 +307,14 @@ class Context:
         """Create a new object, with a fixed name or with a name generated from `metadata.generateName`.
 
         Unlike `apply`, this is not idempotent: check a lister first to see whether the object is needed. The next
-        reconcile waits until the caches have seen the new object. If consecutive reconciles create the same body, they
-        are slowed down by exponential backoff, so create all missing objects in one reconcile.
+        reconcile waits until the caches have seen the new object. If consecutive reconciles create the same body less
+        than a minute apart, they are slowed down by exponential backoff. So create all missing objects in one
+        reconcile.
 
         A request can be stored although the call fails, for example by a timeout. If this process then creates an equal
         body for the same reconciled object, it reuses the generated name and returns the existing object, if there is
-        one. The retry therefore creates no duplicate.
+        one. The retry therefore creates no duplicate. The name is not reused if the object was already in a cache when
+        the reconcile began, because your lister has then shown it to you.
 
         Args:
             resource: The resource of the object.

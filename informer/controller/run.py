@@ -167,7 +167,7 @@ class Run:
         return bool(self._unread() - (self._written() if failed else set()))
 
     def warn_of_loop(self, *, failed: bool) -> None:
-        """Warn once if too many consecutive reconciles have each triggered the next one by their own writes."""
+        """Warn once if many consecutive reconciles have each triggered the next one by changing the same field."""
         history = self.writes.history
         unread = self._unread()
         written = self._written()

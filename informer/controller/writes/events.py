@@ -93,7 +93,7 @@ class EventRecorder:
     def record(
         self, resource: Resource, obj: KubeObject | QuarantinedObject, reason: str, message: str, *, warning: bool
     ) -> None:
-        """Queue an Event about an object. This never blocks and never raises.
+        """Queue an Event about an object, or drop it if a rate limit is exceeded. This never blocks and never raises.
 
         Args:
             resource: The resource of the object.

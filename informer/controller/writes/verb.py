@@ -1,4 +1,8 @@
-"""`Verb`, the interface between the pipeline and one kind of write, and `Attempt`, the data that the stages pass on."""
+"""`Verb`, the interface between the pipeline and one kind of write, and `Attempt`, the data that the stages pass on.
+
+The *base* of an attempt is the state of the object that the attempt is planned against, usually the cached object. The
+package docstring describes the five stages.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,7 @@ class Attempt:
         return cls(body, base, before=base if isinstance(base, KubeObject) else None)
 
     def next(self, body: Mapping[str, Any], base: Base | None) -> Attempt:
-        """Return the pass that follows this one, planned against a newer base."""
+        """Return the pass that follows this one, planned against a newer state of the object."""
         following = Attempt.first(body, base)
         following.retries = self.retries + 1
         return following
@@ -78,8 +82,9 @@ class Verb(ABC):
     """One call of a write method of `Context`.
 
     A subclass encodes the caller's body in its constructor (stage 1) and implements `request`. Every other method has
-    a safe default: the request is always sent, an error is raised to the caller, and owner references, write fights and
-    hot loops are handled by the pipeline. The methods are listed in the order in which the pipeline calls them.
+    a safe default: the request is always sent, an error is raised to the caller, and the pipeline checks owner
+    references. It also detects write fights and hot loops, provided that it knows the object's state before the write.
+    The methods are listed in the order in which the pipeline calls them.
 
     Attributes:
         reconcile: The state that the writes of this reconcile share.
@@ -117,7 +122,7 @@ class Verb(ABC):
         return self.reconcile.is_reconciled(self.resource, self.key)
 
     async def wanted_owners(self) -> list[Reference]:
-        """Return the owner references that the caller asked for, before stage 3 has checked them.
+        """Return the owner references that the caller asked for, before they are checked for dead owners.
 
         Raises:
             ValueError: An owner reference in the body is incomplete.
@@ -138,11 +143,11 @@ class Verb(ABC):
         return None
 
     async def choose_base(self) -> Base | None:
-        """Return the base of the first attempt. After a Retry-After the write starts over, and this is called again."""
+        """Return the state to plan the first attempt against. A Retry-After restarts the write from here."""
         return self.reconcile.observed.newest(self.resource, self.key)
 
     def plan(self, attempt: Attempt) -> None:  # noqa: B027 - optional
-        """Adjust the body of an attempt to its base, and decide whether the request carries a precondition."""
+        """Adjust the body to the state in `attempt.base`, and decide whether the request carries a precondition."""
 
     # ------------------------------------------------------------------ stage 2: detect a no-op
 
@@ -153,10 +158,10 @@ class Verb(ABC):
     # ------------------------------------------------------------------ stage 3: check ownership
 
     async def check_ownership(self, attempt: Attempt) -> None:  # noqa: B027 - optional
-        """Raise if the base belongs to someone else and must be left alone."""
+        """Raise if the object in `attempt.base` belongs to someone else and must be left alone."""
 
     def removes_owner(self, attempt: Attempt, wanted: Sequence[Reference]) -> bool:
-        """Return whether sending the wanted owner references would remove one that the base has."""
+        """Return whether sending the wanted owner references would remove one that the stored object has."""
         present = references_of(attempt.base) if isinstance(attempt.base, KubeObject) else []
         return not {*map(identity, present)} <= {*map(identity, wanted)}
 
@@ -174,7 +179,7 @@ class Verb(ABC):
         return await self.reconcile.write(self.resource, self.key, request)
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:  # noqa: ARG002 - for subclasses
-        """Return the base for another attempt after an error in stages 2 to 4, or raise to fail the call."""
+        """After a failed check or request, return the state for another attempt, or raise to fail the call."""
         raise error
 
     async def undo(self) -> None:  # noqa: B027 - optional
@@ -209,5 +214,5 @@ class Verb(ABC):
         return WriteFight.field_reverted(self.resource, attempt.body, attempt.before, response)
 
     def needs_another_request(self, response: KubeObject) -> bool:  # noqa: ARG002 - for subclasses
-        """Return whether the stages must run again, with the response as their base."""
+        """Return whether another attempt must follow this successful one, planned against the response."""
         return False

@@ -17,8 +17,8 @@ async def check_owner_references(verb: Verb, attempt: Attempt) -> None:
         return
     wanted = await verb.wanted_owners()
     if wanted:
-        # Sending a reference that the object already has changes nothing for the garbage collector, provided that the
-        # base is not stale and that the write removes no other owner, which might be the last one alive.
+        # Sending a reference that the object already has changes nothing for the garbage collector, provided that a
+        # precondition rules out a stale state, and that the write removes no other owner, perhaps the last one alive.
         trust_existing = attempt.has_precondition and not verb.removes_owner(attempt, wanted)
         safe = await safe_references(
             verb.reconcile, verb.resource, verb.key, wanted, attempt.base, trust_existing=trust_existing

@@ -57,7 +57,10 @@ async def set_deferred_owners(reconcile: ReconcileWriter, *, finalized: bool) ->
 
 
 async def _add_owner(reconcile: ReconcileWriter, resource: Resource, key: str, uid: str, reference: Reference) -> None:
-    """Patch the reference in. This bypasses the pipeline, which would drop a reference to a terminating owner."""
+    """Patch the reference into an object that still has no owner.
+
+    This bypasses the pipeline, which would drop a reference to a terminating owner.
+    """
     assert reconcile.reconciled
     owner = await reconcile.writer.read(reconcile.reconciled.resource, reconcile.key)
     if owner and ORPHAN in owner.metadata.finalizers:

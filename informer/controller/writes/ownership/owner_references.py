@@ -121,7 +121,7 @@ async def safe_references(
         key: The key of the object to write.
         wanted: The references that the caller asked for.
         base: The state of the object, or None if the write is expected to create it.
-        trust_existing: Accept the references that the base already has without looking up their owners.
+        trust_existing: Accept the references that `base` already has without looking up their owners.
 
     Raises:
         ApiError: 409, because no owner is left. In a finalizer the write goes ahead without an owner instead, since

@@ -172,7 +172,7 @@ class History:
     # ------------------------------------------------------------------ when the next reconcile may begin
 
     def honour_retry_after(self, outcome: object) -> None:
-        """Delay the next reconcile if `outcome` is an error with a Retry-After."""
+        """Delay the next reconcile if `outcome` is an error with a Retry-After, by at most `RETRY_AFTER_CAP`."""
         if isinstance(outcome, ApiError) and outcome.retry_after:
             until = _now() + min(outcome.retry_after, RETRY_AFTER_CAP)
             self._retry_after_until = max(self._retry_after_until, until)
@@ -220,7 +220,7 @@ class History:
         return until - now
 
     def _ends_backoff(self, obj: KubeObject | QuarantinedObject) -> bool:
-        """Return whether the object was recreated, deleted or edited. A user's change must not wait for a fight."""
+        """Return whether the object was recreated or deleted, or its spec was edited in a fight over other fields."""
         if obj.uid != self.uid:
             return True
         if self._backoff_while_finalizing != (obj.metadata.deletion_timestamp is not None):

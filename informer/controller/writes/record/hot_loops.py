@@ -18,7 +18,7 @@ from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 
 WARN_AT = 20
-"""The number of consecutive self-triggered reconciles that causes the warning. A step-by-step rollout needs fewer."""
+"""The fewest consecutive self-triggered reconciles that can cause the warning. A step-by-step rollout needs fewer."""
 _COMPARE_FROM = 10
 """The first reconcile of a series whose writes are compared. Shorter series are normal and should cost no CPU time."""
 _SHOWN_FIELDS = 3
@@ -74,7 +74,7 @@ class HotLoopDetector:
     """Tracks the consecutive reconciles of one key that each triggered the next one by their own writes.
 
     Attributes:
-        reconciles: The length of the series so far.
+        reconciles: The length of the series so far. It is set back whenever the comparison starts over.
         evidence: What the writes of the running reconcile have changed.
     """
 
@@ -83,7 +83,11 @@ class HotLoopDetector:
     _always_changed: set[ChangedField] = Factory(set)  # the fields that every compared reconcile has changed
 
     def count_reconcile(self) -> LoopWarning | None:
-        """Add the reconcile that has just ended to the series. Return a warning when the series reaches `WARN_AT`."""
+        """Count the reconcile that has just ended, and return a warning if a hot loop is now evident.
+
+        That is the case if the count reaches `WARN_AT` and one field has changed in every reconcile since
+        `_COMPARE_FROM`. If no field has, the count is set back and the comparison starts over.
+        """
         self.reconciles += 1
         if not _COMPARE_FROM <= self.reconciles <= WARN_AT:
             return None

@@ -142,7 +142,7 @@ class ObservedState:
 
 
 def _will_receive(informer: SharedInformer[Any], state: KubeObject) -> bool:
-    """Return whether an informer selects an object and has not yet received this state of it."""
+    """Return whether a synced informer is known to select an object, and has not yet received this state of it."""
     return _is_behind(informer, state.namespace, state.resource_version) and informer.selects(state) is True
 
 

@@ -1,13 +1,14 @@
 """`Context.apply`: server-side apply of one object, with optimistic concurrency.
 
-1. Skip the request if the cached object shows that it would be a no-op (`_skip`).
-2. Choose the base that the ownership checks are made against (`choose_base`). It is usually the cached object.
-3. Check that the object is ours to write (`check_ownership`). The pipeline checks that its owners are alive.
-4. Take over the fields of `take_fields_of` (`prepare`), and send the apply with the base's resourceVersion as a
-   precondition. On 409 Conflict, fetch the object (`recover`) and go back to step 1 with that base.
-5. Record the write (`history_record`), so that the next reconcile can skip it or detect a fight (`find_fights`).
+- `detect_noop_early` skips the request if the cached object shows that it would be a no-op.
+- `choose_base` picks the *base*: the state of the object that ownership is checked against, usually the cached one.
+- `check_ownership` checks that the object is ours to write. The pipeline then checks that its owners are alive.
+- `prepare` takes over the fields of `take_fields_of`, and `send` sends the apply.
+- After 409 Conflict, `recover` fetches the live object, and the checks are repeated with that object as the base.
+- `history_record` lets the next reconcile skip the same apply, and `find_fights` notices if it was undone.
 
-A stale base is therefore harmless: the API server rejects the write, and the checks are repeated on the live object.
+If the apply claims the object or takes fields, it carries the base's resourceVersion as a precondition (see `plan`). A
+stale base is then harmless, because the server rejects the write.
 """
 
 from __future__ import annotations
@@ -39,12 +40,17 @@ from informer.core.objects import KubeObject
 _ATTEMPTS_WITH_PRECONDITION = 5
 """If the object changes before each of these attempts, the apply drops its resourceVersion precondition.
 
-It then relies on the read just before it, and on live reads of the owners.
+It then relies on the read just before it, and on live reads of the owners. An apply that creates the object or that
+is made by a finalizer always keeps its precondition.
 """
 
 
 class Apply(Verb):
-    """One call of `Context.apply`. Its base is never a quarantined object, so `attempt.before` is always the base."""
+    """One call of `Context.apply`.
+
+    An apply is never planned against a quarantined object. So `attempt.before` is the state that `choose_base` or
+    `recover` returned, even after `prepare` has replaced `attempt.base`.
+    """
 
     def __init__(self, reconcile: ReconcileWriter, spec: ApplySpec) -> None:
         owned = spec.mode is OwnershipMode.CONTROLLER
@@ -131,13 +137,13 @@ class Apply(Verb):
             return None
 
     def _checks_need_managed_fields(self, obj: KubeObject) -> bool:
-        """Return False if the object's only owner is its controller, because that reference then decides ownership."""
+        """Return False if no fields are taken and the only owner is a controller, since that then decides ownership."""
         if self._spec.take_from:
             return True
         return [one.controller for one in obj.metadata.owner_references] != [True]
 
     def plan(self, attempt: Attempt) -> None:
-        """Decide whether the request must carry the resourceVersion of its base."""
+        """Decide whether the request must carry the resourceVersion of the state that it was planned against."""
         if not self._spec.depends_on_base:
             attempt.has_precondition = False
         elif attempt.base is None:
@@ -154,7 +160,7 @@ class Apply(Verb):
         return await self._skip()
 
     async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
-        """Return the result if the base needs no write. Raise if the object that the call is meant for is gone."""
+        """Return the result if no write is needed. Raise if the object was recreated or the reconciled one is gone."""
         if attempt.base:
             if self._is_recreated(attempt.base.uid):
                 raise replaced(f"{self.resource} {self.key}")
@@ -269,7 +275,7 @@ class Apply(Verb):
     # ------------------------------------------------------------------ stage 4: send
 
     async def prepare(self, attempt: Attempt) -> None:
-        """Take over the fields of `take_fields_of`. That changes the resourceVersion, so the result is the new base."""
+        """Take over the fields of `take_fields_of`. The apply must then match the resulting resourceVersion."""
         if attempt.before:
             attempt.base = await self._migration.take(attempt.before)
 
@@ -278,7 +284,7 @@ class Apply(Verb):
         return await apply_request(self.reconcile, self._spec, attempt)
 
     async def send(self, request: Request) -> KubeObject:
-        """Send the apply, complete this round of the field migration, and report an implicit adoption."""
+        """Send the apply, complete this round of `take_fields_of`, and report an adoption without `adopt=True`."""
         response = await self.reconcile.write(self.resource, self.key, request)
         response = await self._migration.finish_round(response)
         if self._adopts_implicitly:

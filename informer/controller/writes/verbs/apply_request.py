@@ -1,4 +1,7 @@
-"""Build the body and the request of a server-side apply, for one state of its object."""
+"""Build the body and the request of a server-side apply, for one state of its object.
+
+That state is called `base`. It is None if the object is assumed not to exist.
+"""
 
 from __future__ import annotations
 

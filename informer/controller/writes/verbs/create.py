@@ -1,4 +1,4 @@
-"""`Context.create`: create a new object with a POST, and never create it twice.
+"""`Context.create`: create a new object with a POST, without creating a duplicate when the call is retried.
 
 A request can be stored although its response is lost. If the server chose the name for `generateName`, we could not
 tell afterwards, and a retry would create a duplicate. We therefore generate the name ourselves, by the server's rules.

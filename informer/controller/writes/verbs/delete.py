@@ -1,4 +1,4 @@
-"""`Context.delete`: delete one object by uid. An object that is already gone counts as deleted."""
+"""`Context.delete`: delete one object, by uid if that is known. An object that is already gone counts as deleted."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Delete(Verb):
         return self._base
 
     async def request(self, attempt: Attempt) -> Request:
-        """Return the DELETE, with the uid as its precondition."""
+        """Return the DELETE. If the uid is known, it is the precondition."""
         # Any policy but Orphan would remove the finalizer `orphan`, and so delete dependents that a user wants to keep.
         # An orphan deletion that is in progress is preserved only if a cache shows that finalizer.
         is_orphaning = attempt.base is not None and ORPHAN in attempt.base.metadata.finalizers

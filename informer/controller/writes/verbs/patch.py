@@ -1,9 +1,11 @@
-"""JSON merge patches. `MergePatch` has what all of them share, and a subclass says what is patched.
+"""JSON merge patches. `MergePatch` has the shared steps, and each subclass says what is patched.
 
-1. Choose a base (`choose_base`). From then on the call is meant for that uid, and never patches a recreated object.
-2. Skip the request if the patch would change neither the base nor the newest known state (`detect_noop`).
-3. Send the patch with the uid as a precondition. If it was computed from the base, send the resourceVersion as well.
-4. On 409 Conflict, a patch with `retries_conflicts` fetches the object and is computed again (`recover`).
+- `choose_base` picks the *base*, which is the best known state of the object. If there is one, its uid is pinned, so
+  that an object recreated under the same name is never patched.
+- `detect_noop` skips the request if the patch would change neither the base nor the newest known state.
+- `request` sends the pinned uid as a precondition. A patch with `retries_conflicts` also sends the base's
+  resourceVersion, in up to `_ATTEMPTS_WITH_PRECONDITION` attempts. A subclass may require it in every attempt.
+- After 409 Conflict, `recover` fetches the object for another attempt, but only for a patch with `retries_conflicts`.
 
 The patches of the status subresource are in `status.py`.
 """
@@ -34,6 +36,7 @@ _ATTEMPTS_WITH_PRECONDITION = 30
 """If the object changes before each of these attempts, the patch drops its resourceVersion precondition.
 
 It then relies on the read just before it. Without this limit, four writers in tight loops starved a patch for 9 s.
+A status patch with conditions or `replace=True` is exempt, and always keeps its precondition.
 """
 _GROUPS_WITH_PLAIN_SCALE = {"", "apps"}
 """The API groups whose kinds keep their scale in `spec.replicas`. A CRD may map the scale subresource to any field."""
@@ -54,14 +57,14 @@ class MergePatch(Verb):
         super().__init__(reconcile, resource, key, patch, digest=digest)
         # The uid of the object that the call is meant for, once known.
         self._uid = reconcile.uid if self.targets_reconciled_object else ""
-        # Stage 2 finds these for the running attempt, and stage 5 uses them again.
+        # `detect_noop` finds these for the running attempt, and `history_record` uses them again.
         self._last_record: WriteRecord | None = None
         self._comparable: KubeObject | None = None
 
     # ------------------------------------------------------------------ planning
 
     async def choose_base(self) -> Base | None:
-        """Return the best known state of the object. The reconciled object always has one, though it may be stale."""
+        """Return the object's current state if it is known. For the reconciled object, fall back to a stale state."""
         current = self.reconcile.observed.current(self.resource, self.key)
         if current and not self._is_recreated(current.uid):
             self._uid = current.uid
@@ -94,8 +97,8 @@ class MergePatch(Verb):
     # ------------------------------------------------------------------ stage 2: detect a no-op
 
     async def detect_noop(self, attempt: Attempt) -> KubeObject | None:
-        """Return the current object if the patch would change neither it nor the base."""
-        # Stage 3 may drop an owner reference from the patch, and we must compare the patch that would really be sent.
+        """Return the current object if the patch would change neither it nor the state that it was planned against."""
+        # The owner check may drop a reference from the patch, and we must compare the patch that would really be sent.
         await check_owner_references(self, attempt)
         self._last_record = self.reconcile.history.last(self.write_id)
         base = self._comparable = await self._comparable_base(attempt)
@@ -110,7 +113,7 @@ class MergePatch(Verb):
         return skip_if(self, patch_verb(self.subresource), is_noop)
 
     async def _comparable_base(self, attempt: Attempt) -> KubeObject | None:
-        """Return the base in a form that shows the patched fields, or None if there is no such form."""
+        """Return the known state if it includes the patched fields. If not, read the object for a repeated patch."""
         if attempt.base is None:
             return None
         if _shows_patched_fields(attempt.base, attempt.body):
@@ -189,8 +192,8 @@ class MergePatch(Verb):
 class ObjectPatch(MergePatch):
     """A patch of the object itself: `Context.patch`, and `Context.patch_object` without a subresource.
 
-    A patch that sets owner references or finalizers affects the garbage collector. It is checked against its base, and
-    therefore carries a precondition.
+    A patch that sets owner references or finalizers affects the garbage collector. It is checked against a known state
+    of the object, and therefore carries a resourceVersion precondition.
     """
 
     def __init__(
@@ -205,7 +208,10 @@ class ObjectPatch(MergePatch):
         self._finalizers_seen_by_caller: Collection[str] = ()
 
     async def choose_base(self) -> Base | None:
-        """With `exact`, return the state that this reconcile last saw, even if a cache has a newer one."""
+        """Choose the state to patch against, and read the object if a patch of owners or finalizers has no known state.
+
+        With `exact`, it is the state that this reconcile last saw, even if a cache has a newer one.
+        """
         base = self._last_seen() if self._exact else await super().choose_base()
         if not self._affects_collector:
             return base
@@ -269,7 +275,7 @@ class ScalePatch(MergePatch):
         comparable = None
         if self.resource.group in _GROUPS_WITH_PLAIN_SCALE and _sets_only_replicas(attempt.body):
             comparable = await super()._comparable_base(attempt)
-        attempt.before = comparable  # stage 5 compares the two as well
+        attempt.before = comparable  # the detection of fights and hot loops compares the two as well
         return comparable
 
 

@@ -1,8 +1,8 @@
 """Merge patches of the status subresource.
 
 The server ignores a uid in a write to the status, so only the resourceVersion can keep the patch away from a recreated
-object. A status patch therefore carries that precondition whenever the object is known, and is retried after a
-conflict.
+object. If a state of the object is known, a status patch therefore carries that state's resourceVersion, and is retried
+after a conflict.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class PlainStatusPatch(MergePatch):
 
 
 class StatusPatch(MergePatch):
-    """A status patch that is computed from the stored status, as conditions and `replace=True` require."""
+    """A status patch that first obtains the stored status: `patch_status`, or any use of conditions or `replace`."""
 
     subresource = "status"
     retries_conflicts = True
@@ -69,7 +69,7 @@ class StatusPatch(MergePatch):
         return base
 
     def plan(self, attempt: Attempt) -> None:
-        """Compute the patch from the status of the base."""
+        """Compute the patch from the stored status, as this attempt knows it."""
         assert attempt.base
         super().plan(attempt)
         stored = attempt.base.to_dict().get("status")
