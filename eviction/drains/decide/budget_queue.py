@@ -1,12 +1,12 @@
 """Choose which of the pods that wait for one PodDisruptionBudget (PDB) are evicted now. `decide` is a pure function.
 
-1. Sort the waiting nodes by rank, and skip those whose drain has stalled or was abandoned (`_active_entries`).
+1. Skip the nodes whose next step or response is overdue, because their drain has stalled or was abandoned.
 2. If the PDB allows disruptions, subtract those that this drain has already used, and hand out the rest node by node
    (`_allocate`). The first node gets all that it needs, the second node gets what is left, and so on. The first machine
    is therefore free early, and two nodes never compete for the same disruption.
 3. If the PDB allows none, send only a probe: one eviction per throttle interval that is expected to be rejected
    (`_choose_probes`). Probes keep the drain going if the cached status is wrong.
-4. Record when the decision can change just because time passes (`Decision.due`, `Decision.recheck_at`).
+4. Record when the decision can change just because time passes (`Decision.expires_at`).
 """
 
 from __future__ import annotations
@@ -31,10 +31,23 @@ _Candidate: TypeAlias = tuple[str, PodState]
 
 
 class QueueEntry(NamedTuple):
-    """A node in a PDB's queue, with those of its pods that the PDB protects."""
+    """A node in a PDB's queue.
+
+    Attributes:
+        node: The node.
+        pods: Those of its evictable pods that the PDB protects.
+        snapshot: Each pod with its state and `retry_at` when the entry was made. It shows whether a later entry
+            differs.
+    """
 
     node: NodeState
     pods: Sequence[PodState]
+    snapshot: Sequence[tuple[PodState, State, float]]
+
+    @classmethod
+    def of(cls, node: NodeState, pods: Sequence[PodState]) -> QueueEntry:
+        """Make the entry for a node's pods as they are now."""
+        return cls(node, pods, [(pod, pod.state, pod.retry_at) for pod in pods])
 
 
 @define
@@ -42,7 +55,7 @@ class BudgetQueue:
     """The nodes that wait for one PDB.
 
     Attributes:
-        entries: The waiting nodes, by name.
+        entries: The waiting nodes by name, in order of rank.
         probe_at: When to send the next probe. None if the PDB has not been found blocking since the last eviction or
             probe.
         uncounted: The names of evicted pods that the PDB's cached status does not include yet. Each is subtracted from
@@ -56,7 +69,14 @@ class BudgetQueue:
     @property
     def first(self) -> NodeState:
         """The node at the head of the queue."""
-        return min((entry.node for entry in self.entries.values()), key=lambda node: node.rank)
+        return next(iter(self.entries.values())).node
+
+    def put(self, entry: QueueEntry) -> None:
+        """Add a node at the position of its rank, or replace the node's earlier entry."""
+        earlier = self.entries.get(entry.node.name)
+        self.entries[entry.node.name] = entry
+        if earlier is None or earlier.node.rank != entry.node.rank:
+            self.entries = dict(sorted(self.entries.items(), key=lambda item: item[1].node.rank))
 
 
 @define
@@ -67,11 +87,19 @@ class Decision:
         evict: The pods to evict now, by node name.
         due: When a node may have another pod to evict even if nothing else changes, by node name.
         recheck_at: When to decide again because a node at the front of the queue may have stalled by then.
+        is_idle: Whether nothing is to be evicted, no request is in flight and no node was skipped. Such a decision
+            remains valid until `expires_at`, unless the PDB or one of the queue's pods changes.
     """
 
     evict: dict[str, list[PodState]] = field(factory=dict)
     due: dict[str, float] = field(factory=dict)
     recheck_at: float = math.inf
+    is_idle: bool = False
+
+    @property
+    def expires_at(self) -> float:
+        """When the decision can change just because time passes."""
+        return min(self.recheck_at, min(self.due.values(), default=math.inf))
 
     def note_due(self, node: str, time: float) -> None:
         """Record that a node may have a pod to evict at this time, unless an earlier time is already recorded."""
@@ -89,10 +117,10 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unlisted_ra
             disruption, so the nodes behind it get none.
     """
     decision = Decision()
-    entries = _active_entries(queue, now)
+    entries = [entry for entry in queue.entries.values() if entry.node.overdue_at > now]
     ready: list[_Candidate] = []
     in_flight = 0
-    for node, pods in entries:
+    for node, pods, _ in entries:
         for pod in pods:
             if pod.state not in PENDING:
                 continue
@@ -117,13 +145,8 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unlisted_ra
 
     for name, pod in chosen:
         decision.evict.setdefault(name, []).append(pod)
+    decision.is_idle = not chosen and not in_flight and len(entries) == len(queue.entries)
     return decision
-
-
-def _active_entries(queue: BudgetQueue, now: float) -> list[QueueEntry]:
-    """Return the queue in order of rank, without the nodes whose next step or response is overdue."""
-    active = [entry for entry in queue.entries.values() if entry.node.overdue_at > now]
-    return sorted(active, key=lambda entry: entry.node.rank)
 
 
 def _allowed_disruptions(queue: BudgetQueue, budget: Budget) -> int:
@@ -143,7 +166,7 @@ def _allocate(entries: Sequence[QueueEntry], ready: list[_Candidate], available:
     chosen: list[_Candidate] = []
     backing_off: list[PodState] = []
     ready_pods = {pod for _, pod in ready}
-    for node, pods in entries:
+    for node, pods, _ in entries:
         if len(chosen) >= available:
             break
         for pod in pods:

@@ -10,6 +10,9 @@ changed:
 
 A node whose pods have not been listed yet cannot join any queue. `reserve` keeps later nodes from overtaking it
 meanwhile.
+
+A node can have pods under dozens of PDBs, and a step is usually about only one of them. So a queue that had nothing to
+evict keeps its decision, and step 2 reuses it until the PDB or the node's pods change (`_idle_decision`).
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from eviction.drains.decide.pod_state import PodState
 from eviction.drains.objects import last_state
 from eviction.metrics import EvictionMetrics
 from informer.core.changes import Added, Change, Updated
+from informer.core.timers import EARLY
 
 PodGroups: TypeAlias = dict[BudgetKey | None, list[PodState]]
 """The evictable pods of a node, grouped by the PDB at which they queue. Pods that do not queue are under None."""
@@ -70,6 +74,7 @@ class EvictionScheduler:
         self._groups: dict[str, PodGroups] = {}  # by node name
         self._reservations: dict[str, _Reservation] = {}  # by node name
         self._timers: dict[BudgetKey, asyncio.TimerHandle] = {}
+        self._idle_decisions: dict[BudgetKey, Decision] = {}
         self.queues: dict[BudgetKey, BudgetQueue] = {}
 
     def groups(self, state: NodeState) -> PodGroups:
@@ -108,7 +113,7 @@ class EvictionScheduler:
         if unprotected(pod.ref):
             return {}
         selecting = self._budgets.selecting(pod.ref)
-        return {budget.name: stuck_reason for budget, stuck_reason in selecting if not budget.spares(pod.ref)}
+        return {known.budget.name: known.stuck_reason for known in selecting if not known.budget.spares(pod.ref)}
 
     def _replace_groups(self, state: NodeState, groups: PodGroups) -> None:
         before = self._groups.pop(state.name, {})
@@ -127,7 +132,12 @@ class EvictionScheduler:
             queue = self.queues[key] = BudgetQueue()
         elif state.name not in queue.entries and queue.first.rank > state.rank:
             self._wake(queue.first.name)  # the previous head of the queue must now report that it waits for its turn
-        queue.entries[state.name] = QueueEntry(state, pods)
+
+        entry = QueueEntry.of(state, pods)
+        earlier = queue.entries.get(state.name)
+        if earlier is None or earlier.snapshot != entry.snapshot:
+            self._idle_decisions.pop(key, None)
+        queue.put(entry)
 
     def _leave_queue(self, key: BudgetKey, state: NodeState) -> None:
         queue = self.queues[key]
@@ -140,8 +150,13 @@ class EvictionScheduler:
         self._dispatch(key)
 
     def _end_reservation(self, state: NodeState) -> None:
-        if self._reservations.pop(state.name, None) is not None:
-            for key in list(self.queues):
+        if self._reservations.pop(state.name, None) is None:
+            return
+        if self._first_reserved_rank() < state.rank:
+            return  # an earlier node's reservation still holds back every node that this one held back
+        for key in list(self.queues):
+            idle = self._idle_decision(key)
+            if idle is None or idle.recheck_at < math.inf:  # otherwise the PDB allows nothing, or no pod is ready to go
                 self._dispatch(key, stepping_node=state.name)
 
     def _first_reserved_rank(self) -> float:
@@ -154,8 +169,8 @@ class EvictionScheduler:
     def decide(self, state: NodeState, key: BudgetKey | None) -> Decision:
         """Decide which pods in one of a node's groups to evict now, and wake the other nodes that get an eviction."""
         if key is not None:
-            return self._dispatch(key, stepping_node=state.name)
-        entry = QueueEntry(state, self.groups(state).get(None, ()))
+            return self._idle_decision(key) or self._dispatch(key, stepping_node=state.name)
+        entry = QueueEntry.of(state, self.groups(state).get(None, ()))
         return decide(BudgetQueue({state.name: entry}), None, self._loop.time())
 
     def reason(self, state: NodeState, key: BudgetKey) -> str:
@@ -163,9 +178,9 @@ class EvictionScheduler:
         known = self._budgets.get(key)
         if known is None:
             return ""
-        budget, stuck_reason = known
-        if stuck_reason:
-            return stuck_reason
+        if known.stuck_reason:
+            return known.stuck_reason
+        budget = known.budget
         if self._waits_behind_another_node(state, key, budget):
             return f"disruption budget {budget.name} allows no disruption on this node yet: waits for its turn"
         if budget.headroom is None:
@@ -179,6 +194,13 @@ class EvictionScheduler:
         # yet.
         return bool(budget.headroom) and self._first_reserved_rank() < state.rank
 
+    def _idle_decision(self, key: BudgetKey) -> Decision | None:
+        """Return a queue's last decision if it evicted nothing and is still valid."""
+        decision = self._idle_decisions.get(key)
+        if decision is None or decision.expires_at <= self._loop.time() + EARLY:
+            return None
+        return decision
+
     def _dispatch(self, key: BudgetKey, *, stepping_node: str = "") -> Decision:
         """Decide a queue, wake the nodes that get an eviction, and set a timer for when the decision may change.
 
@@ -188,6 +210,7 @@ class EvictionScheduler:
         """
         if timer := self._timers.pop(key, None):
             timer.cancel()
+        self._idle_decisions.pop(key, None)
         queue = self.queues.get(key)
         budget = self.budget(key)
         if queue is None or budget is None:
@@ -198,9 +221,10 @@ class EvictionScheduler:
             queue.probe_at = now + self._on_blocked(key)
         decision = decide(queue, budget, now, unlisted_rank=self._first_reserved_rank())
 
-        changes_at = min([decision.recheck_at, *decision.due.values()])
-        if changes_at < math.inf:
-            self._timers[key] = self._loop.call_at(changes_at, self._dispatch, key)
+        if decision.is_idle:
+            self._idle_decisions[key] = decision
+        if decision.expires_at < math.inf:
+            self._timers[key] = self._loop.call_at(decision.expires_at, self._dispatch, key)
         for node in decision.evict:
             if node != stepping_node:
                 self._wake(node)
@@ -217,6 +241,7 @@ class EvictionScheduler:
         if raw is None:
             return
         key = (raw["metadata"]["namespace"], raw["metadata"]["name"])
+        self._idle_decisions.pop(key, None)
         before = self._budgets.remove(key)
         after = None
         if isinstance(change, Added | Updated):

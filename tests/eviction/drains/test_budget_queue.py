@@ -40,8 +40,9 @@ def test_any_queue(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
     """When nodes wait at a budget, it should give out no more than there is, in their order, and always name a next time."""
-    entries = {f"n{rank}": QueueEntry(NodeState(f"n{rank}", RULES, rank), pods) for rank, pods in enumerate(nodes)}
-    queue = BudgetQueue(dict(reversed(entries.items())), probe_at, uncounted)
+    queue = BudgetQueue({}, probe_at, uncounted)
+    for rank, pods in reversed(list(enumerate(nodes))):
+        queue.put(QueueEntry.of(NodeState(f"n{rank}", RULES, rank), pods))
     budget = Budget("default", "web", None, headroom, spares_unready=False, needs_all=needs_all, healthy=1)
     before = repr((queue, budget))
     decision = decide(queue, budget, NOW)

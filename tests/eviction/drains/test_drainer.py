@@ -99,6 +99,7 @@ async def test_what_is_remembered(server: Simulation, drainer: Drainer, throttle
     assert not throttle.snapshot()
     assert drainer._drains == evictor._throttle_keys == {}
     assert scheduler._groups == scheduler._reservations == scheduler.queues == scheduler._timers == {}
+    assert scheduler._idle_decisions == {}
 
 
 async def step_later(drainer: Drainer, node: str) -> NodeProgress:
