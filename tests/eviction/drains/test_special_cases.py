@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from eviction import Deadline, Drainer, DrainError, EvictionThrottle, NodeProgress, Requeue, drain
+from eviction.drains.send.volumes import CLAIMS
 from informer import InformerFactory
 from informer.testing import SubresourceCall, faults, match
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS, budget
@@ -578,3 +579,18 @@ async def test_a_strict_dry_run_ends_before_its_timeout(server: Simulation, api:
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     node = (await drain(api, "n0", dry_run=True, strict=True, timeout=10)).nodes["n0"]
     assert (node.timed_out, node.problem, server.elapsed) == (True, "", 5)
+
+
+# ---------------------------------------------------------------- volumes
+
+
+@pytest.mark.parametrize("deleted", [True, False], ids=["the claim is deleted", "a proxy has lost its route"])
+async def test_a_404_for_a_claim(server: Simulation, api: Any, deleted: bool) -> None:
+    """When the claim of a pod that stays gets a 404, only the API server's own should mean that it has no volume."""
+    pod = server.pod(*server.nodes(1), "agent", owner="DaemonSet", detaches_after=1)
+    if deleted:
+        server.delete(CLAIMS, pod)
+    else:
+        server.faults.add(match("get", CLAIMS), faults.Answer(404, "default backend"), times=None)
+    node = (await drain(api, "n0", volume_timeout=5)).nodes["n0"]
+    assert (server.elapsed, "cannot tell the volumes" in node.problem) == ((5, False) if deleted else (0, True))
