@@ -421,7 +421,10 @@ class Drainer:
         return None
 
     async def _evict(self, drain: _NodeDrain, deadline: Deadline) -> float:
-        """Evict the pods that can be evicted now. Return when the next eviction may be due, which can be infinity."""
+        """Evict the pods that can be evicted now, if the node is in a state to evict any.
+
+        Return when the next eviction may be due, or infinity if only an event or a read can change that.
+        """
         state = drain.state
         # Like kubectl, evict nothing from a node whose drain cannot finish without a person's consent.
         needs_consent = any(pod.state is State.NEEDS_CONSENT for pod in state.pending())
@@ -446,7 +449,10 @@ class Drainer:
         return min(times)
 
     def _is_worth_polling(self, drain: _NodeDrain, now: float) -> bool:
-        """Return whether a read alone justifies a step. It does not if all remaining pods wait for their eviction."""
+        """Return whether to request a step just to read the node again.
+
+        That is pointless if the last read is still good and all remaining pods are only waiting to be evicted.
+        """
         if drain.reader.failures.last or drain.reader.stale:
             return True
         return bool(drain.state.leaving(now)) or not drain.state.pending()
@@ -474,10 +480,11 @@ class Drainer:
         return self._report_drained(drain, progress, deadline)
 
     def _seconds_to_wait_for_returning_pods(self, drain: _NodeDrain, now: float) -> float:
-        """Return how long a strict drain still waits on an empty node.
+        """Return how long a strict drain still waits on an empty node from which it evicted a pod that tolerates the
+        cordon.
 
-        A StatefulSet creates a replacement only after the old pod is gone. If that replacement tolerates the cordon, it
-        can return to the node just after the node has become empty, and a strict drain has to report it.
+        A StatefulSet creates a replacement only after the old pod is gone. That replacement can return to the node
+        just after the node has become empty, and a strict drain has to report it.
         """
         if not self._options.strict or not self._returning_pods.expects_return(drain.state.name):
             return 0.0

@@ -114,7 +114,11 @@ class DryRun:
             accepted.add(pod.ref.key)
 
     async def _would_wait_forever(self, pod: PodState) -> bool:
-        """Return whether a PDB has rejected the pod and is stuck or cannot be read. Record why a stuck PDB is stuck."""
+        """Return whether a PDB has rejected the pod, and either cannot be read or will never allow a disruption by
+        waiting.
+
+        In the second case, the reason is stored in `pod.budget_reason`.
+        """
         refusal = pod.attempts.refusal
         if refusal is None or not pod.attempts.rejected_by_budget:
             return False

@@ -135,7 +135,10 @@ class DrainRun:
             self.on_cordon(name)
 
     async def _is_outage_to_wait_for(self) -> bool:
-        """Return whether a failed cordon may be retried until the deadline, because other nodes are affected too."""
+        """Return whether to keep retrying a failed cordon until the deadline.
+
+        That is the case if there is a deadline and the API server is not known to be working for another node.
+        """
         if self.deadline.remaining() is None:
             return False  # without a deadline, the drain could hang forever
         if not self._cordoned:

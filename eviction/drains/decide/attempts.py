@@ -20,7 +20,7 @@ _STRIKE_LIMITS: Final = {
     # Rook creates a new PDB before it deletes the old one, so for a moment two PDBs select the same pod.
     RefusalKind.SEVERAL_BUDGETS: 6,
 }
-"""How many consecutive rejections of a kind, sent one second apart, show that a person has to fix the cause."""
+"""After this many consecutive rejections of one kind, the drain stops expecting success and reports a failure."""
 
 
 @define
@@ -53,12 +53,12 @@ class Attempts:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last rejection was a failure, as `failing_since` defines it."""
+        """Whether the last rejection was an error such as a 500, and not a PDB or webhook asking to wait."""
         return self.failing_since < math.inf
 
     @property
     def may_take_effect(self) -> bool:
-        """Whether the last request may lead to the pod's deletion.
+        """Whether an eviction request was sent that may lead to the pod's deletion.
 
         Only a rejection by a PDB rules that out. A webhook can reject the request and then delete the pod itself.
         """
@@ -81,7 +81,7 @@ class Attempts:
 
     @property
     def needs_human(self) -> bool:
-        """Whether the same rejection has been repeated so often that more requests will not help."""
+        """Whether the last rejections were of a kind in `_STRIKE_LIMITS`, and have reached its limit."""
         return self.refusal is not None and self.strikes >= _STRIKE_LIMITS.get(self.refusal.kind, math.inf)
 
     def on_refusal(self, refusal: Refusal, now: float) -> None:

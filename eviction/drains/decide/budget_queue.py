@@ -46,7 +46,7 @@ class QueueEntry(NamedTuple):
 
     @classmethod
     def of(cls, node: NodeState, pods: Sequence[PodState]) -> QueueEntry:
-        """Make the entry for a node's pods as they are now."""
+        """Make the entry for a node's pods, with a snapshot of their current state."""
         return cls(node, pods, [(pod, pod.state, pod.retry_at) for pod in pods])
 
 
@@ -72,7 +72,7 @@ class BudgetQueue:
         return next(iter(self.entries.values())).node
 
     def put(self, entry: QueueEntry) -> None:
-        """Add a node at the position of its rank, or replace the node's earlier entry."""
+        """Add a node to the queue or replace its earlier entry, keeping the queue sorted by `NodeState.rank`."""
         earlier = self.entries.get(entry.node.name)
         self.entries[entry.node.name] = entry
         if earlier is None or earlier.node.rank != entry.node.rank:
@@ -150,7 +150,7 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unlisted_ra
 
 
 def _allowed_disruptions(queue: BudgetQueue, budget: Budget) -> int:
-    """Return how many evictions the PDB is assumed to allow."""
+    """Return the PDB's `disruptionsAllowed`, or a guess of 0 or 1 if its status cannot be trusted."""
     if budget.headroom is not None:
         return budget.headroom
     # The status is stale or malformed. Try one eviction, unless the PDB has just been found blocking.
@@ -180,7 +180,10 @@ def _allocate(entries: Sequence[QueueEntry], ready: list[_Candidate], available:
 
 
 def _keeps_reservation(earlier: PodState, later: PodState, now: float) -> bool:
-    """Return whether a pod that is backing off keeps a disruption reserved against a pod on a later node."""
+    """Return whether the pod `later` must leave one of the PDB's allowed disruptions for the pod `earlier`.
+
+    `earlier` is on a node further up in the queue, and cannot be evicted now because it is waiting to retry.
+    """
     if earlier.needs_human or earlier.state is State.KEPT_READY:
         return False  # it will not use the disruption soon
     if now < earlier.attempts.failing_since + PATIENCE_SECONDS:
@@ -193,7 +196,10 @@ def _keeps_reservation(earlier: PodState, later: PodState, now: float) -> bool:
 def _choose_probes(
     budget: Budget, ready: list[_Candidate], probe_at: float | None, now: float, decision: Decision
 ) -> list[_Candidate]:
-    """Choose the pods to evict although the PDB allows no disruption, or note in `decision` when one is due."""
+    """Return the pods to evict although the PDB allows no disruption. Such an eviction is called a probe.
+
+    Normally that is one pod once `probe_at` has come. Before then, the time is recorded in `decision.due` instead.
+    """
     if budget.needs_all:
         # Waiting never unblocks this PDB, but the request itself may: KubeVirt's webhook reacts to an eviction by
         # migrating the virtual machine. So every pod gets one request at once.

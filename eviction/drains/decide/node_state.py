@@ -108,7 +108,7 @@ class NodeState:
         return [pod for pod in self._pods.values() if pod.state in PENDING]
 
     def leaving(self, now: float) -> list[PodState]:
-        """Return the evicted or terminating pods that the drain is still waiting for."""
+        """Return the evicted or terminating pods that the drain waits for, each until its `wait_ends_at`."""
         return [pod for pod in self._pods.values() if pod.state in LEAVING and now + EARLY < self.wait_ends_at(pod)]
 
     def wait_ends_at(self, pod: PodState) -> float:
@@ -168,7 +168,11 @@ class NodeState:
         return known.state is State.RETURNED or self._is_skipped(known, now)
 
     def on_event(self, pod: Pod, now: float, *, deleted: bool) -> bool:
-        """Apply a watch event, unless the last list already includes it. Return whether the drain needs a step."""
+        """Apply a pod's watch event, and return whether it concerned a pod that the drain selects.
+
+        The event is ignored if the last list already includes it, and is postponed while a list is in flight. In
+        both cases the result is False.
+        """
         if self._buffered_events is not None:
             self._buffered_events.append((pod, now, deleted))
             return False
@@ -302,7 +306,10 @@ class NodeState:
             known.move(Event.DROPPED, now)
 
     def _classify(self, known: PodState, now: float) -> None:
-        """Work out from a pod's last observed version whether it is terminating, needs consent or can be evicted."""
+        """Update a pod's state from its last observed version.
+
+        The pod is terminating, or the drain's options forbid its eviction (NEEDS_CONSENT), or it can be evicted.
+        """
         if known.ref.terminating:
             self._classify_terminating(known, now)
             return

@@ -44,7 +44,7 @@ def waiting_for_others(state: NodeState, now: float) -> set[PodState]:
 
 
 def critical_wait_ends_at(state: NodeState, now: float) -> float:
-    """Return when the critical pods of a node are evicted at the latest."""
+    """Return when a node's system-critical pods stop waiting for its other pods, even if those are still there."""
     if state.deadline_at < math.inf:
         return state.halftime
     stalled_at = max(state.began_at, state.last_evicted_at) + _STALLED_SECONDS

@@ -163,7 +163,7 @@ class PodState:
             self.state_since = now
 
     def set_budgets(self, budgets: Mapping[str, str]) -> None:
-        """Record the PDBs that must allow the pod's eviction now."""
+        """Record which PDBs must allow the pod's eviction. If they changed, discard a rejection by the old ones."""
         if budgets.keys() != self.budgets.keys():
             self.budget_reason = ""
             if self.attempts.rejected_by_budget:
@@ -188,7 +188,7 @@ class PodState:
         return self.state is State.NEEDS_CONSENT or self.attempts.needs_human
 
     def only_needs_time(self, now: float) -> bool:
-        """Return whether this pending pod is known to become evictable without help from a person or program."""
+        """Return whether this pod, which is not evicted yet, is expected to become evictable just by waiting."""
         attempts = self.attempts
         if self.needs_human or attempts.rejected_by_webhook:
             return False

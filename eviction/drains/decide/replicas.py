@@ -80,9 +80,10 @@ class ReplicaTracker:
         return sum(pod.state is State.KEPT_READY for replicas in self._workloads.values() for pod in replicas.values())
 
     def is_last_ready(self, pod: PodState) -> bool:
-        """Return whether a pod is its workload's last ready pod on the drained nodes.
+        """Return whether a pod is its workload's last ready pod on the drained nodes, after a replica left another
+        node.
 
-        That is never the case if all replicas are on one node. They are then evicted together, as kubectl would do.
+        If all replicas are on one node, then the result is False and they are evicted together, as kubectl would do.
         """
         if not (pod.ref.ready and pod.pod.is_alive):
             return False
@@ -146,7 +147,7 @@ class ReplicaTracker:
 
 
 def _is_leaving_or_gone(pod: PodState) -> bool:
-    """Return whether a pod is being removed or has been removed, so that its controller will replace it."""
+    """Return whether a pod is being evicted, is terminating or is gone, unless it had finished before its eviction."""
     if pod.ref.phase in FINISHED and not pod.attempts.any_sent:
         return False  # it had already finished, so it was not serving
     return pod.state in _EVICTED_STATES or pod.ref.terminating

@@ -76,7 +76,10 @@ class ReturningPods:
         return record.arrived_at.get(pod.ref.uid, -math.inf)
 
     def may_stay(self, pod: PodState) -> bool:
-        """Return whether a pod is a replacement that stays on its node. Each evicted pod justifies only one."""
+        """Return whether a pod tolerates the cordon and replaces a pod that this drain evicted, so that it may stay.
+
+        Each evicted pod justifies only one such replacement.
+        """
         arrived_at = self.arrived_at(pod)
         if arrived_at == -math.inf or not pod.pod.tolerates_cordon:
             return False

@@ -99,7 +99,10 @@ class EvictionScheduler:
         self._end_reservation(state)
 
     def reserve(self, state: NodeState) -> None:
-        """Keep the place of a node whose pods are not known. For a few seconds, later nodes get no disruptions."""
+        """Keep the place in every PDB's queue for a node that cannot join yet, usually because its pods are not listed.
+
+        For `PATIENCE_SECONDS` at most, the nodes behind it get none of the disruptions that the PDBs allow.
+        """
         self._reservations.setdefault(state.name, _Reservation(state.rank, self._loop.time()))
         self._replace_groups(state, {})
 
@@ -109,7 +112,7 @@ class EvictionScheduler:
         self._end_reservation(state)
 
     def _protecting_budgets(self, pod: PodState) -> dict[str, str]:
-        """Return the names of the PDBs that must allow a pod's eviction, each with its `stuck_reason`."""
+        """Return the PDBs that must allow a pod's eviction, as a map from name to `KnownBudget.stuck_reason`."""
         if unprotected(pod.ref):
             return {}
         selecting = self._budgets.selecting(pod.ref)
@@ -160,14 +163,17 @@ class EvictionScheduler:
                 self._dispatch(key, stepping_node=state.name)
 
     def _first_reserved_rank(self) -> float:
-        """Return the lowest rank that has an unexpired reservation, or infinity if there is none."""
+        """Return the queue position of the first node for which `reserve` still keeps a place, or infinity if none."""
         cutoff = self._loop.time() - PATIENCE_SECONDS
         return min((rank for rank, made_at in self._reservations.values() if made_at > cutoff), default=math.inf)
 
     # ------------------------------------------------------------------ decisions
 
     def decide(self, state: NodeState, key: BudgetKey | None) -> Decision:
-        """Decide which pods in one of a node's groups to evict now, and wake the other nodes that get an eviction."""
+        """Decide which of a node's pods under one PDB to evict now. The key None selects the pods that do not queue.
+
+        If the decision also lets other nodes evict a pod, those nodes are woken.
+        """
         if key is not None:
             return self._idle_decision(key) or self._dispatch(key, stepping_node=state.name)
         entry = QueueEntry.of(state, self.groups(state).get(None, ()))
@@ -195,7 +201,7 @@ class EvictionScheduler:
         return bool(budget.headroom) and self._first_reserved_rank() < state.rank
 
     def _idle_decision(self, key: BudgetKey) -> Decision | None:
-        """Return a queue's last decision if it evicted nothing and is still valid."""
+        """Return a queue's last decision if it can be reused (see `Decision.is_idle`), or else None."""
         decision = self._idle_decisions.get(key)
         if decision is None or decision.expires_at <= self._loop.time() + EARLY:
             return None

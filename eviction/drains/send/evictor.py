@@ -157,7 +157,11 @@ class Evictor:
                 state.on_no_response(pod, self._now())
 
     async def _evict_if_still_possible(self, state: NodeState, key: BudgetKey | None, pod: PodState) -> None:
-        """Send a pod's eviction. The pod's state is checked after every wait, because a watch event can change it."""
+        """Send a chosen pod's eviction, unless the API server has asked for a pause or `keep_one_ready` holds the pod
+        back.
+
+        The pod's state is checked again after every wait, because a watch event may have changed it.
+        """
         pause = self._throttle.peek(_OVERLOAD_KEY)
         if pause is not None:
             pod.retry_at = self._now() + pause.retry_in
@@ -265,7 +269,11 @@ class Evictor:
         return min(throttle_seconds, max(self._retry_seconds, fair_share_seconds, requested_wait(refusal) or 0))
 
     def _end_probe(self, queue: BudgetQueue, key: BudgetKey | None, *, accepted: bool) -> None:
-        """Clear a queue's probe time after a response that was not a rejection by its PDB."""
+        """Let the scheduler plan the PDB's next probe afresh, if this eviction was accepted or was itself the due
+        probe.
+
+        A probe is an eviction that is sent although the PDB's status allows no disruption.
+        """
         if accepted:
             self._throttle.forget(key)
             queue.probe_at = None
@@ -276,12 +284,18 @@ class Evictor:
     # ------------------------------------------------------------------ the throttle
 
     def _on_budget_blocked(self, key: BudgetKey) -> float:
-        """Record a blocking PDB in the throttle as if it had rejected an eviction. Return the delay until a probe."""
+        """Record in the throttle that a PDB's status allows no disruption, as if it had rejected an eviction.
+
+        Return the seconds until an eviction should be tried anyway.
+        """
         _, name = key
         return self._record_in_throttle(key, Refusal(RefusalKind.BUDGET, "known from its status, not asked", name))
 
     def _record_in_throttle(self, key: Hashable, refusal: Refusal | None) -> float:
-        """Record a response in the throttle, and return the seconds until the key may be tried again."""
+        """Return the seconds until a throttle key may be tried again after this response.
+
+        The response is recorded in the throttle, unless it is a rejection and the key is already backing off.
+        """
         current = self._throttle.peek(key)
         if refusal is not None and current is not None and current.retry_in > MIN_GAP:
             # The key is already backing off. Do not restart that delay, or an exponential backoff would grow with every

@@ -125,10 +125,13 @@ class NodeReader:
     # ------------------------------------------------------------------ the node and its pods
 
     async def read(self, *, watches_are_live: bool, may_cordon: bool) -> NodeProgress | None:
-        """Cordon the node if necessary, and list its pods. A failed request is recorded in `failures` and not raised.
+        """Read the node, cordon it if it is schedulable and `may_cordon` is set, and list its pods.
+
+        A failed request is recorded in `failures` and is not raised.
 
         Returns:
-            The final report if the node does not exist or was replaced by a new node of the same name. Otherwise None.
+            The final report if the node never existed, or was replaced by a new node of the same name. Otherwise
+            None.
         """
         was_stale = self.stale
         self.stale = False  # an event that arrives during the read can set it again
@@ -186,7 +189,10 @@ class NodeReader:
         return node.metadata.uid != known.metadata.uid
 
     async def _get_node(self) -> tuple[Node, float]:
-        """Return the node and the time on the API server's clock. Return a placeholder if the node has been deleted."""
+        """Return the node and the time on the API server's clock.
+
+        If the node has been deleted since the drain first saw it, return a placeholder. Any other error is raised.
+        """
         try:
             found = await requests.read_node(self._client, self.state.name)
         except ApiError as error:

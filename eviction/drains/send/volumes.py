@@ -107,7 +107,7 @@ class AttachmentFinder:
         return read(found[0], "spec", "source", "persistentVolumeName") or name  # an inline volume has no PV
 
     def warn_if_forbidden(self) -> None:
-        """Log once what the drain could do better with the permission to list VolumeAttachments."""
+        """If listing VolumeAttachments was forbidden, log once what the drain could do better with that permission."""
         if self._warned or self.list_error is None or self.list_error.status != 403:
             return
         self._warned = True
@@ -169,7 +169,10 @@ class NodeVolumes:
     async def _without_staying(
         self, attached: dict[str, str], node: Node, staying: Set[ClaimKey], leaving_count: int
     ) -> AttachedVolumes:
-        """Remove the volumes of the pods that stay. If their claims cannot be read, estimate their number."""
+        """Remove the volumes of the pods that stay on the node from `attached`.
+
+        If the claims of those pods cannot be read, estimate how many of the remaining volumes are theirs.
+        """
         if not attached:
             return AttachedVolumes()
         unreadable_claims = 0
