@@ -5,18 +5,17 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec import Raw, Struct
-from msgspec.structs import force_setattr
+from msgspec.structs import astuple, force_setattr
 
 from informer.codec import brackets
 from informer.codec.raw_json import DECODE_ERRORS, MAX_DEPTH, loosely, text_of, texts_of
 
 _ABSENT = Raw(b"")
 _NO_LABELS: Mapping[str, str] = {}
-_IDENTITY_FIELDS = ("name", "namespace", "uid", "resource_version")
 
 
 class ReadOnlyDict(dict[str, str]):
@@ -59,12 +58,27 @@ class OwnerReference(Struct, gc=False, frozen=True):
     controller: bool = False
 
 
-class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW1641 - its labels are not hashable
+class _Identity:
+    """The attributes of `ObjectMeta` that identify the object. `set_identity` fills them in.
+
+    They are plain slots rather than Struct fields, so they are neither compared nor serialized. Programs compare
+    `obj.metadata` to filter updates, and copy it into bodies, where a resourceVersion would change with every write.
+    """
+
+    __slots__ = ("name", "namespace", "resource_version", "uid")
+
+    name: str
+    namespace: str
+    resource_version: str
+    uid: str
+
+
+class ObjectMeta(_Identity, Struct, gc=False, frozen=True, rename="camel"):
     """The commonly used fields of an object's `metadata`. A field that is absent or null has its empty default.
 
-    An instance is immutable, because all readers of the cached object share it. `==` and `repr` leave out `name`,
-    `namespace`, `uid` and `resource_version`, so `old.metadata == new.metadata` is true after an update that changed
-    only the status.
+    An instance is immutable, because all readers of the cached object share it. `==`, `repr` and serialization to JSON
+    leave out `name`, `namespace`, `uid` and `resource_version`, so `old.metadata == new.metadata` is true after an
+    update that changed only the status.
 
     Attributes:
         generation: The generation of the desired state, or 0 if the object has none.
@@ -87,30 +101,24 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW164
     annotations: Mapping[str, str] = {}
     finalizers: tuple[str, ...] = ()
     owner_references: tuple[OwnerReference, ...] = ()
-    name: str = ""
-    namespace: str = ""
-    uid: str = ""
-    resource_version: str = ""
 
     def __post_init__(self) -> None:
         force_setattr(self, "labels", ReadOnlyDict(self.labels))
         force_setattr(self, "annotations", ReadOnlyDict(self.annotations))
 
-    def __eq__(self, other: object) -> bool:
-        if type(self) is ObjectMeta and type(other) is ObjectMeta:
-            return self._compared_fields() == other._compared_fields()
-        return super().__eq__(other)
+    def __copy__(self) -> Self:
+        return self  # It is immutable, and msgspec's own copy would drop the identity.
 
-    def __ne__(self, other: object) -> bool:  # a Struct does not derive `!=` from `__eq__`
-        return not self == other
+    def __reduce__(self) -> tuple[Any, ...]:
+        identity = {name: getattr(self, name) for name in _Identity.__slots__ if hasattr(self, name)}
+        return type(self), astuple(self), identity
 
-    def _compared_fields(self) -> dict[str, Any]:
-        """Return the fields that `==` compares and `repr` shows. For a subclass, such as `Metadata`, that is all of them."""
-        ignored = _IDENTITY_FIELDS if type(self) is ObjectMeta else ()
-        return {name: getattr(self, name) for name in self.__struct_fields__ if name not in ignored}
+    def __setstate__(self, identity: Mapping[str, str]) -> None:
+        for name, value in identity.items():
+            force_setattr(self, name, value)
 
     def __rich_repr__(self) -> list[tuple[str, Any]]:
-        shown = self._compared_fields()
+        shown = {name: getattr(self, name) for name in self.__struct_fields__}
         # Show only the annotations' keys, because kubectl's last-applied-configuration contains a Secret's data.
         return list((shown | {"annotations": [*self.annotations]}).items())
 
@@ -123,9 +131,16 @@ class ObjectMeta(Struct, gc=False, frozen=True, rename="camel"):  # noqa: PLW164
             raise AttributeError(f"ObjectMeta has no attribute {name!r}; read {_elsewhere(name)}")
 
 
+def set_identity(meta: ObjectMeta, owner: Any) -> ObjectMeta:
+    """Copy the name, namespace, uid and version of `owner` into a newly created `meta`, and return `meta`."""
+    for name in _Identity.__slots__:
+        force_setattr(meta, name, getattr(owner, name))
+    return meta
+
+
 def _elsewhere(name: str) -> str:
     snake = "".join(f"_{letter.lower()}" if letter.isupper() else letter for letter in name)
-    if snake in _IDENTITY_FIELDS:
+    if snake in _Identity.__slots__:
         return f"obj.{snake}"
     if snake in ObjectMeta.__struct_fields__:
         return f"obj.metadata.{snake}"
@@ -297,10 +312,6 @@ def _salvage_metadata(raw: bytes) -> ObjectMeta:
             for o in (owners if isinstance(owners, list) else ())
             if isinstance(o, dict)
         ),
-        name=text_of(meta.get("name")),
-        namespace=text_of(meta.get("namespace")),
-        uid=text_of(meta.get("uid")),
-        resource_version=text_of(meta.get("resourceVersion")),
     )
 
 

@@ -87,7 +87,7 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
         The metadata is decoded at the first access, in time proportional to the object's size, and is then cached.
         """
         if self._metadata is None:
-            force_setattr(self, "_metadata", metadata.read_metadata(self.raw))
+            force_setattr(self, "_metadata", metadata.set_identity(metadata.read_metadata(self.raw), self))
         assert self._metadata is not None
         return self._metadata
 

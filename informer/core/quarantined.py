@@ -10,6 +10,7 @@ from attrs import define, evolve, field, frozen
 from msgspec.structs import replace
 
 from informer.codec import raw_json
+from informer.codec.metadata import set_identity
 from informer.core import fix_commands
 from informer.core._base_errors import ContentNotKeptError
 from informer.core.objects import ObjectMeta
@@ -68,8 +69,7 @@ class QuarantinedObject:
     _raw: Content = field(default=None, converter=_content, eq=False)  # The constructor's argument is `raw`.
 
     def __attrs_post_init__(self) -> None:
-        if self.metadata.annotations:
-            object.__setattr__(self, "metadata", replace(self.metadata, annotations={}))
+        object.__setattr__(self, "metadata", set_identity(replace(self.metadata, annotations={}), self))
         if self.resource.sensitive:
             object.__setattr__(self, "problems", tuple(_without_value(problem) for problem in self.problems))
             object.__setattr__(self, "_raw", Content(None))

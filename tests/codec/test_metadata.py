@@ -86,10 +86,6 @@ def _as_tuples(meta: ObjectMeta) -> tuple[Any, ...]:
         meta.annotations,
         tuple(meta.finalizers),
         tuple(meta.owner_references),
-        meta.name,
-        meta.namespace,
-        meta.uid,
-        meta.resource_version,
     )
 
 

@@ -13,6 +13,7 @@ import traceback
 from collections.abc import Callable, Mapping
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
@@ -299,6 +300,21 @@ def test_metadata_is_compared_without_its_identity() -> None:
     assert (old == new, old != new) == (True, False)
     assert (new == labelled, new != labelled) == (False, True)
     assert (Metadata(name="a") == Metadata(name="b"), Metadata(name="a") != Metadata(name="b")) == (False, True)
+
+
+def test_identity_is_not_serialized() -> None:
+    """When a program copies `obj.metadata` into a body, it should not write a version that changes with each write."""
+    meta = KubeObject.parse(compact({"metadata": {"name": "a", "uid": "u", "resourceVersion": "7"}})).metadata
+    assert msgspec.to_builtins(meta).keys().isdisjoint({"name", "namespace", "uid", "resourceVersion"})
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))])
+def test_identity_survives_copies(duplicate) -> None:
+    """When an object or its metadata is copied or pickled, the copy should still have the name."""
+    obj = KubeObject.parse(compact({"metadata": {"name": "a", "labels": {"app": "web"}}}))
+    assert (duplicate(obj.metadata).name, duplicate(obj.metadata)) == ("a", obj.metadata)
+    assert duplicate(obj).metadata.name == "a"
+    assert duplicate(Metadata(name="b")) == Metadata(name="b")
 
 
 def test_inequality() -> None:
