@@ -100,26 +100,24 @@ EXPECTED: dict[str, dict[str, str]] = {
         f"plus {1 / timeouts.RENEWALS_PER_SECOND:g} s for each other watch on the same client",
         "Time without data before a watch counts as failed": f"{timeouts.MISSED_BOOKMARKS} missed bookmarks, "
         f"or about {WATCH_FAILS_AFTER_END:g} s past the watch's scheduled end",
-        "[An informer's health](informer.md#health) becomes `stale` after": f"{silence():g} s without contact",
-        "`on_unhealthy` is called after": f"{OPTIONS.unhealthy_after:g} s without contact",
+        "Time until [an informer's health](informer.md#health) becomes `stale`": f"{silence():g} s without contact",
+        "Time until the informer calls your `on_unhealthy` callback": f"{OPTIONS.unhealthy_after:g} s without contact",
         "Batching of watch events (Linux 4.18 or newer)": f"above {batching.BUSY_RATE} events per second, "
         f"events are collected for up to {batching.BUSY_DELAY * 1e3:g} ms or {batching.BUSY_BYTES >> 10} KiB",
     },
     "Sizes": {
         "Largest object or watch event": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
-        "Largest list response, above which smaller pages are requested": f"{body.PAGE_BYTES // MIB} MiB",
-        "Deepest nesting, above which an object is quarantined": f"{raw_json.MAX_DEPTH} levels",
+        "Size of a list response that makes the informer request smaller pages": f"{body.PAGE_BYTES // MIB} MiB",
+        "Deepest nesting allowed in a valid object": f"{raw_json.MAX_DEPTH} levels",
     },
     "Handlers": {
-        "Changes queued for a handler before they are merged by key": f"{OPTIONS.max_backlog:,}",
+        "Changes queued for a handler before changes to the same object are merged": f"{OPTIONS.max_backlog:,}",
         "Periodic resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",
     },
     "Invalid objects": {
         "Interval between log messages about one object": f"{default(Quarantine, 'remind_every'):g} s",
-        "Objects logged per interval": f"{quarantine_log.LINES}",
-        "Invalid objects above which a list is rejected": "no limit"
-        if OPTIONS.max_bad is None
-        else f"{OPTIONS.max_bad}",
+        "Most objects logged per interval": f"{quarantine_log.LINES}",
+        "Most invalid objects allowed in a list": "no limit" if OPTIONS.max_bad is None else f"{OPTIONS.max_bad}",
         "Memory for the contents of quarantined objects": f"{default(Quarantine, 'max_bytes') // MIB} MiB",
     },
     "Controllers": {
@@ -131,15 +129,15 @@ EXPECTED: dict[str, dict[str, str]] = {
         f"but at most {history.FIGHT_SECONDS:g} s",
         "Rate limit for reconciles of one object": f"{rate_limit.RECONCILES_PER_SECOND} per second",
         "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
-        "Longest delay of the next reconcile after a `Retry-After` response": f"{backoff.RETRY_AFTER_CAP:g} s",
-        "Wait for the caches to show a reconcile's writes": f"at most {SEEN_SECONDS:g} s",
+        "Longest `Retry-After` that is honored between two reconciles": f"{backoff.RETRY_AFTER_CAP:g} s",
+        "Time that a reconcile waits for the previous reconcile's writes to reach the caches": f"at most {SEEN_SECONDS:g} s",
         "Time for running reconciles to finish after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
     },
     "Leader election": {
-        "A standby takes over from a crashed leader after": f"{default(LeaderElector, 'lease_duration')} s",
-        "A leader that cannot renew its Lease stops after": f"{default(LeaderElector, 'renew_deadline'):g} s",
+        "Time until a standby takes over from a crashed leader": f"{default(LeaderElector, 'lease_duration')} s",
+        "Time until a leader stops if it cannot renew its Lease": f"{default(LeaderElector, 'renew_deadline'):g} s",
         "Interval between attempts to renew or acquire the Lease": f"{default(LeaderElector, 'retry_period'):g} s",
-        "Head start that synced replicas get over a replica with an unsynced informer": (
+        "Extra wait before a replica acquires the Lease if [one of its caches cannot sync](howto/missing-caches.md)": (
             f"{2 * default(LeaderElector, 'retry_period'):g} s"
         ),
     },
