@@ -368,7 +368,8 @@ class EvictionThrottle:
             elif entry.refusal is not None and needs_human(entry.refusal) is not needs_human(refusal):
                 if needs_human(refusal):
                     return
-                # A temporary rejection replaces the long delay of an earlier one that needs a person to intervene.
+                # The earlier rejection needed a person, so its delay was long. This rejection is temporary, so drop
+                # that delay.
                 entry.due = now
             state: Reason = "overload"
             wait = self._pause.until - now

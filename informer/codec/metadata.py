@@ -258,8 +258,9 @@ _METADATA_FIRST = re.compile(rb'\{(?:"(?:apiVersion|kind)":"[^"\\]*",)*"metadata
 
 def without_managed_fields(raw: bytes, head: Head) -> bytes:
     """Return the object's JSON without `metadata.managedFields`, which often makes up a third of it."""
-    # A byte search is safe: quotes inside a string are escaped, so `name` only matches a real key, and the first such
-    # key that is followed by the known value is the metadata's own.
+    # Search the bytes instead of parsing them. The search cannot match inside a string value, where the closing quote
+    # would be escaped. The metadata comes first in the object, so the first match that is followed by
+    # `head.managed_fields` is the right one.
     name = b'"managedFields":'
     start = raw.find(name) if head.managed_fields and _METADATA_FIRST.match(raw) else -1
     while start >= 0 and not raw.startswith(bytes(head.managed_fields), start + len(name)):

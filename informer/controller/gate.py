@@ -180,7 +180,7 @@ class Gate:
         return sum(controller.listens_to.count(informer) for controller in self.controllers)
 
     def _can_begin(self, controller: Gated) -> bool:
-        """Return whether a controller can reconcile at least some keys without the scopes that are missing."""
+        """Return whether a controller can start on some of its keys while some caches or namespaces have not synced."""
         if any(self._holds_up_everything(informer, scope) for informer, scope in self._missing()):
             return False
         needed, own = self.needed_by(controller), controller.informer

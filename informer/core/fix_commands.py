@@ -279,8 +279,9 @@ def _json_patch(entry: _InvalidObject, problems: Sequence[Problem], values: Mapp
 
 
 def _needs_version_test(problem: Problem, resource: Resource) -> bool:
+    """Return whether the JSON patch must test `resourceVersion` for a field whose old value it cannot test."""
     if _has_plain_path(problem) and not _is_object(problem):
-        return False  # A merge patch would set this field without a test, too.
+        return False  # On its own, this field would get a merge patch, which tests nothing. Be no stricter here.
     is_missing = not problem.value and not resource.sensitive  # The value of a sensitive resource is only hidden.
     return _in_list(problem) or not is_missing
 

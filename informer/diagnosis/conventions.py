@@ -86,7 +86,7 @@ def shows_the_type(fault: str, path: Names, value: bytes) -> bool:
 
 
 def schema_suggests(fault: str, schema: Schema) -> bool:
-    """Return whether a schema describes the field as the duration, quantity, timestamp or base64 that `fault` names."""
+    """Return whether the schema suggests the type `fault`, which is duration, quantity, timestamp or base64."""
     return fault in _NAMES and bool(
         schema.get("format", "") == _FORMATS.get(fault)
         or fault in str(schema.get("description", "")).lower()
