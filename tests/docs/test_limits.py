@@ -111,13 +111,15 @@ EXPECTED: dict[str, dict[str, str]] = {
         "Deepest nesting allowed in a valid object": f"{raw_json.MAX_DEPTH} levels",
     },
     "Handlers": {
-        "Changes queued for a handler before changes to the same object are merged": f"{OPTIONS.max_backlog:,}",
+        "Length of an event handler's queue, above which changes to the same object are merged": f"{OPTIONS.max_backlog:,}",
         "Periodic resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",
     },
     "Invalid objects": {
         "Interval between log messages about one object": f"{default(Quarantine, 'remind_every'):g} s",
         "Most objects logged per interval": f"{quarantine_log.LINES}",
-        "Most invalid objects allowed in a list": "no limit" if OPTIONS.max_bad is None else f"{OPTIONS.max_bad}",
+        "Maximum number of invalid objects, above which a list fails": "no limit"
+        if OPTIONS.max_bad is None
+        else f"{OPTIONS.max_bad}",
         "Memory for the contents of quarantined objects": f"{default(Quarantine, 'max_bytes') // MIB} MiB",
     },
     "Controllers": {
@@ -129,7 +131,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         f"but at most {history.FIGHT_SECONDS:g} s",
         "Rate limit for reconciles of one object": f"{rate_limit.RECONCILES_PER_SECOND} per second",
         "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
-        "Longest `Retry-After` that is honored between two reconciles": f"{backoff.RETRY_AFTER_CAP:g} s",
+        "Longest delay before the next reconcile, if a write failed with a `Retry-After` header": f"{backoff.RETRY_AFTER_CAP:g} s",
         "Time that a reconcile waits for the previous reconcile's writes to reach the caches": f"at most {SEEN_SECONDS:g} s",
         "Time for running reconciles to finish after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
     },
@@ -137,7 +139,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "Time until a standby takes over from a crashed leader": f"{default(LeaderElector, 'lease_duration')} s",
         "Time until a leader stops if it cannot renew its Lease": f"{default(LeaderElector, 'renew_deadline'):g} s",
         "Interval between attempts to renew or acquire the Lease": f"{default(LeaderElector, 'retry_period'):g} s",
-        "Extra wait before a replica acquires the Lease if [one of its caches cannot sync](howto/missing-caches.md)": (
+        "Head start that healthy replicas get over a replica with [a cache that cannot sync](howto/missing-caches.md)": (
             f"{2 * default(LeaderElector, 'retry_period'):g} s"
         ),
     },
