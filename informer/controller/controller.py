@@ -286,7 +286,8 @@ class Controller(Runner, Generic[M]):
             if self._finalize is None or not (has_current or has_former):
                 return None
             await set_deferred_owners(writes, finalized=False)
-            result = await checked_result(self._finalize(self._argument(obj, writes), context), self._finalize)
+            call = _call_with_context(self._finalize, self._argument(obj, writes), context)
+            result = await checked_result(call, self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
                 try:
@@ -302,7 +303,8 @@ class Controller(Runner, Generic[M]):
         if self._finalize is not None and (has_former or not has_current):
             obj = await context.set_finalizer(self._finalizer, present=True, formerly=self._formerly)
             self._rate_limit.start(obj.key)  # Adding the finalizer took time, so the rate limit counts from here.
-        return await checked_result(self._reconcile(self._argument(obj, writes), context), self._reconcile)
+        call = _call_with_context(self._reconcile, self._argument(obj, writes), context)
+        return await checked_result(call, self._reconcile)
 
     def _argument(self, obj: KubeObject | QuarantinedObject, writes: ReconcileWriter) -> Any:
         """Return the object to pass to the caller's function. A model is instantiated anew, as the function may modify
@@ -390,3 +392,15 @@ class Controller(Runner, Generic[M]):
             except Exception as error:  # noqa: BLE001 - the caller's function
                 shown = error_for_log(error, sensitive=self.informer.resource.sensitive)
                 _log.error("controller %s: the function `on_deleted` failed for %s", self.name, key, exc_info=shown)
+
+
+def _call_with_context(function: Callable[[Any, Context], T], obj: Any, context: Context) -> T:
+    """Call a reconcile or finalizer function. If its parameters do not fit, say what they should be."""
+    try:
+        return function(obj, context)
+    except TypeError as error:
+        if error.__traceback__ is not None and error.__traceback__.tb_next is not None:
+            raise  # The function was entered, so the error comes from its own code.
+        raise TypeError(
+            f"{error}; the function must take the object and a Context: `async def f(obj, context)`"
+        ) from None

@@ -15,6 +15,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
@@ -33,6 +34,7 @@ from informer.controller.names import function_name, require_field_manager, requ
 from informer.controller.runner import Runner
 from informer.controller.signals import on_signals
 from informer.controller.singleton import Pass, Singleton, SingletonRunner
+from informer.controller.triggers import require_informer
 from informer.controller.workqueue import Backoff
 from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.controller.writes.send.kinds import KindLookup
@@ -88,8 +90,6 @@ class Manager:
 
     Attributes:
         name: The operator's name.
-        factory: The `InformerFactory` from which to get informers. It is available once the manager has been
-            entered.
 
     Args:
         name: The operator's name. It is used as the field manager of its writes, the source of its Events and the
@@ -115,8 +115,6 @@ class Manager:
             Lease. Or `api` has no server configured.
         TypeError: `api` is not an asynchronous client.
     """
-
-    factory: InformerFactory
 
     def __init__(
         self,
@@ -164,6 +162,19 @@ class Manager:
         self._body_cancelled = False
         self._was_run = False
         self._assigned_leads: bool | None = None
+
+    @cached_property
+    def factory(self) -> InformerFactory:
+        """The `InformerFactory` from which to get informers. It is available once the manager has been entered or started.
+
+        Raises:
+            AttributeError: The manager has been neither entered nor started.
+        """
+        # `_enter` assigns the instance attribute, which then takes precedence over this method.
+        raise AttributeError(
+            "'Manager' object has no attribute 'factory' yet; use it inside `async with manager:`, or after"
+            " `await manager.start()`"
+        )
 
     @property
     def api(self) -> Any:
@@ -384,6 +395,7 @@ class Manager:
             TypeError: The informer has a `decode` function that is annotated to return something other than a
                 `KubeObject`.
         """
+        require_informer(informer)
         name = self._unused(name or informer.resource.plural)
         if informer.shard is not None and self._election is True:
             raise ValueError(

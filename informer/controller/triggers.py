@@ -19,6 +19,7 @@ from informer.core.errors import (
     NotSyncedError,
 )
 from informer.core.objects import KubeObject
+from informer.core.resource import Resource
 from informer.informers.model_informer import instance_of
 from informer.informers.shared_informer import SharedInformer
 
@@ -118,8 +119,15 @@ class Triggers:
             run.changes.add((getattr(obj, "uid", ""), version))
 
 
+def require_informer(informer: object) -> None:
+    """Reject a `Resource` that was passed in place of its informer."""
+    if isinstance(informer, Resource):
+        raise TypeError(f"an informer is needed, not the Resource {informer}; pass manager.factory.informer(resource)")
+
+
 def require_all_objects(informer: SharedInformer[Any]) -> None:
     """Reject a sharded informer as a trigger, because a change may affect an object in another shard."""
+    require_informer(informer)
     if informer.shard is not None:
         raise ValueError(
             f"{informer.name} has only its shard of the objects, and most of what belongs to this controller's objects is in others;"

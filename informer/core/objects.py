@@ -145,10 +145,11 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
     if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would stop reporting misspelled attributes.
 
         def __getattr__(self, name: str) -> Any:
+            if name in _ELSEWHERE:
+                raise AttributeError(f"a KubeObject has no attribute {name!r}; read {_ELSEWHERE[name]}")
             raise AttributeError(
-                f"a KubeObject has no attribute {name!r}; read {_ELSEWHERE[name]}"
-                if name in _ELSEWHERE
-                else f"a KubeObject has no attribute {name!r}; a member of the object is read as obj[{name!r}]"
+                f"a KubeObject has no attribute {name!r}; a member of the object is read as obj[{name!r}]."
+                " To get instances of your own class instead, pass model= to factory.informer()"
             )
 
     def __eq__(self, other: object) -> bool:

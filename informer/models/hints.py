@@ -247,7 +247,10 @@ class ShapeBuilder:
                 raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")
             if isinstance(info, msgspec.inspect.CustomType):
                 if not leaves.find(info.cls):
-                    raise TypeError(f"{info.cls.__name__} is no model and no type that JSON has")
+                    raise TypeError(
+                        f"{info.cls.__name__} is no model and no type that JSON has."
+                        " If it is your own class, decorate it with @attrs.frozen or @dataclass"
+                    )
                 self._defer_to_pydantic_if_possible()
 
     def _defer_to_pydantic_if_possible(self) -> None:

@@ -7,6 +7,7 @@ import errno
 import logging
 import socket
 from collections.abc import AsyncIterator
+from dataclasses import make_dataclass
 from typing import Any
 
 import pytest
@@ -236,3 +237,75 @@ async def test_a_name_forges_no_log_line(
     lines = "\n".join(map(logging.Formatter().format, caplog.records)).split("\n")
     assert [line for line in lines if line.startswith("CRITICAL") or not line.isprintable()] == []
     assert any("ValueError: cannot use a" in line for line in lines)
+
+
+async def test_the_factory_before_the_manager_is_entered(api: Any) -> None:
+    """When `async with` was forgotten, reading the factory should name it."""
+    manager = manager_of(api)
+    with pytest.raises(AttributeError, match="no attribute 'factory' yet; use it inside `async with manager:`"):
+        manager.factory.informer(SITES)
+
+
+async def test_a_resource_in_place_of_its_informer(api: Any) -> None:
+    """When a Resource is passed where an informer is needed, the error should say how to get the informer."""
+    manager = manager_of(api)
+    await manager.start()
+    controller = manager.controller(manager.factory.informer(SITES), reconcile)
+    for call in (
+        lambda: manager.controller(PODS, reconcile),
+        lambda: controller.owns(PODS),
+        lambda: controller.watches(PODS, list),
+    ):
+        with pytest.raises(TypeError, match=r"not the Resource pods.v1; pass manager.factory.informer\(resource\)"):
+            call()
+    await manager.stop()
+
+
+async def without_a_context(_obj: KubeObject) -> None:
+    """Do nothing."""
+
+
+def with_a_bug(_obj: KubeObject, _context: Context) -> None:
+    raise TypeError("a bug")
+
+
+async def with_a_model_in_mind(obj: Any, _context: Context) -> None:
+    _ = obj.spec
+
+
+@pytest.mark.parametrize(
+    ("function", "expected"),
+    [
+        (without_a_context, "but 2 were given; the function must take the object and a Context"),
+        (with_a_bug, "TypeError: a bug (failure 1"),
+        (with_a_model_in_mind, "pass model= to factory.informer()"),
+    ],
+)
+async def test_a_faulty_function(server: FakeApiServer, api: Any, caplog, function, expected: str) -> None:
+    """When a reconcile function lacks a parameter or expects a model, the log should name the cure, and only then."""
+    server.create(SITES, {"metadata": {"name": "a"}})
+    manager = manager_of(api)
+    await manager.start()
+    manager.controller(manager.factory.informer(SITES), function)
+    await asyncio.sleep(1)
+    await manager.stop()
+    assert expected in caplog.text
+
+
+async def test_a_class_without_its_decorator(api: Any) -> None:
+    """When a nested class of a model is a plain class, the error should name the decorators."""
+
+    class Spec:
+        domain: str
+
+    async with InformerFactory(api) as factory:
+        with pytest.raises(TypeError, match=r"Spec is no model.*decorate it with @attrs.frozen or @dataclass"):
+            factory.informer(SITES, model=make_dataclass("Site", [("spec", Spec)]))
+
+
+async def test_a_server_that_is_not_running(server: FakeApiServer, api: Any) -> None:
+    """When the connection is refused, the error should point to the API server and the kubeconfig."""
+    await server.stop()
+    async with InformerFactory(api) as factory:
+        with pytest.raises(SyncError, match="check that the API server is running, and that the kubeconfig"):
+            await factory.informer(SITES).wait_for_sync(timeout=5)

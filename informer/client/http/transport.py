@@ -26,6 +26,11 @@ ERROR_BYTES = 64 << 10
 _MESSAGE_CHARACTERS = 1000
 _REASON_CHARACTERS = 100
 
+_ADVICE_BY_ERRNO = {
+    errno.EMFILE: "; each watch needs one, so raise `ulimit -n`",
+    errno.ECONNREFUSED: "; check that the API server is running, and that the kubeconfig has the right address",
+}
+
 
 @contextmanager
 def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
@@ -50,7 +55,7 @@ def errors_as_api_error(what: str, seconds: float) -> Iterator[None]:
     except aiohttp.ClientPayloadError as error:
         raise ApiError(f"{what}: the connection broke in the middle of the answer", reason="ConnectionError") from error
     except (aiohttp.ClientError, OSError) as error:
-        fix = "; each watch needs one, so raise `ulimit -n`" if getattr(error, "errno", 0) == errno.EMFILE else ""
+        fix = _ADVICE_BY_ERRNO.get(getattr(error, "errno", 0), "")
         raise ApiError(f"{what}: {_describe(error)}{fix}", reason="ConnectionError") from error
     except ApiError:
         raise
