@@ -542,3 +542,16 @@ async def test_a_deletion_has_its_version(server: FakeApiServer, http: Http):
     path = PODS.path("a", "p")
     assert (await http("DELETE", f"{path}?dryRun=All"))[1]["metadata"]["resourceVersion"] == before
     assert (await http("DELETE", path))[1]["metadata"]["resourceVersion"] == server.resource_version != before
+
+
+@pytest.mark.parametrize(("old", "new"), [(1, True), (True, 1), (0, False), ([0], [False])])
+@pytest.mark.parametrize("kind", [MERGE, "application/apply-patch+yaml"])
+async def test_number_and_boolean_differ(http: Http, kind: str, old: object, new: object):
+    """When a write only replaces 1 with true or 0 with false, it should be stored as a change, as on a real server."""
+    await http("PATCH", f"{PATH}/a", widget("a", it=old), kind="application/apply-patch+yaml", fieldManager="first")
+    await asyncio.sleep(5)
+    _, changed = await http("PATCH", f"{PATH}/a", widget("a", it=new), kind=kind, fieldManager="first")
+    assert json.dumps(changed["spec"]["it"]) == json.dumps(new)
+    assert changed["metadata"]["generation"] == 2
+    assert changed["metadata"]["managedFields"][-1]["time"] == "2026-01-01T00:00:05Z"
+    assert await http("PATCH", f"{PATH}/a", widget("a", it=new), kind=kind, fieldManager="first") == (200, changed)

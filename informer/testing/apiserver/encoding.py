@@ -54,6 +54,15 @@ def copy(value: Any) -> Any:
     return decode(json.dumps(value).encode())
 
 
+def json_equal(one: Any, other: Any) -> bool:
+    """Return whether two JSON values are equal. Unlike in Python, 1 does not equal true, and 0 does not equal false."""
+    if isinstance(one, dict) and isinstance(other, dict):
+        return one.keys() == other.keys() and all(json_equal(one[name], other[name]) for name in one)
+    if isinstance(one, list) and isinstance(other, list):
+        return len(one) == len(other) and all(map(json_equal, one, other))
+    return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
+
+
 def encode_custom(api_version: str, kind: str, obj: Mapping[str, Any]) -> bytes:
     """Encode a custom resource. The real server sorts all its keys alphabetically."""
     return encode({**obj, "apiVersion": api_version, "kind": kind}, sort=True)

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 
 from attrs import define, evolve, field, frozen
 
-from informer.testing.apiserver.encoding import copy, encode
+from informer.testing.apiserver.encoding import copy, encode, json_equal
 
 Path: TypeAlias = tuple[str, ...]
 Object: TypeAlias = dict[str, Any]
@@ -165,7 +165,7 @@ class Ownership:
                         del merged[name[2:]]
         self._take(live, merged, applying=manager, force=force)
         # If the apply changes no value and only adds shared ownership, the real server does not set the entry's time.
-        if merged != live:
+        if not json_equal(merged, live):
             self._times[manager] = now
         return merged
 

@@ -232,7 +232,7 @@ class Objects:
         self._prepare_update(served, key[1], before, new)
         entries = _managed_fields(before, new, options)
         new["metadata"]["managedFields"] = entries
-        if _content(served, new) == _content(served, before):
+        if encoding.json_equal(_content(served, new), _content(served, before)):
             return old
         if entries:
             owners = Ownership.read(entries, built_in=served.built_in is not None)
@@ -294,7 +294,7 @@ class Objects:
         new = self._replaced(served, before, merged, options)
         self._prepare_update(served, key[1], before, new)
         new["metadata"]["managedFields"] = owners.entries()
-        if _content(served, new) == _content(served, before):
+        if encoding.json_equal(_content(served, new), _content(served, before)):
             return False, old
         return False, self._replace(served, key, new, options)
 
@@ -495,7 +495,7 @@ class Objects:
         new["metadata"] = {name: before["metadata"][name] for name in _SERVER_SET if name in before["metadata"]} | meta
         new["metadata"].pop("generation", None)
         if served.counts_generations:
-            changed = _spec(new) != _spec(before)
+            changed = not encoding.json_equal(_spec(new), _spec(before))
             new["metadata"]["generation"] = before["metadata"].get("generation", 0) + changed
 
     @staticmethod

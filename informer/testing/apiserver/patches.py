@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 
 from informer.testing.apiserver.api_errors import StatusError
+from informer.testing.apiserver.encoding import json_equal
 
 Patch: TypeAlias = Mapping[str, Any] | list[dict[str, Any]]
 """A dict is a merge patch, a list a JSON patch."""
@@ -71,7 +72,7 @@ def _apply(document: Any, operation: dict[str, Any]) -> None:
         case "copy":
             _add(document, steps, copy.deepcopy(_get(document, _steps(operation["from"]))))
         case "test":
-            if not _same(_get(document, steps), operation["value"]):
+            if not json_equal(_get(document, steps), operation["value"]):
                 raise PatchError("test failed: the value is another")
         case op:
             raise PatchError(f"unknown operation {op!r}")
@@ -108,12 +109,3 @@ def _add(document: Any, steps: list[str], value: Any) -> None:
 def _pop(document: Any, steps: list[str]) -> Any:
     parent, last = _get(document, steps[:-1]), steps[-1]
     return parent.pop(_index(last, len(parent)) if isinstance(parent, list) else last)
-
-
-def _same(one: Any, other: Any) -> bool:
-    # In Python, True == 1, but in JSON they are different values.
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(_same(one[name], other[name]) for name in one)
-    if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_same, one, other))
-    return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
