@@ -31,7 +31,8 @@ class ClassShape(Shape):
     Attributes:
         construct: Creates the instance from keyword arguments.
         fields: The attributes. They are added after the shape is created, because they may refer to this shape.
-        matcher: None for a class of a Kubernetes client, whose keys come from the API's schema and are always right.
+        matcher: Finds each attribute's JSON key, accepts other spellings, and warns of typos. It is None for a class of
+            a Kubernetes client, whose keys come from the API's schema and are always right.
     """
 
     construct: Callable[..., Any]
