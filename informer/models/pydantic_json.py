@@ -1,7 +1,7 @@
 """Convert a pydantic instance to JSON for a write.
 
 1. pydantic serializes the instance, so that its aliases and serializers apply (`_serialize`).
-2. The asterisks that pydantic writes for a `SecretStr` are replaced with the secret (`_reveal_secrets`).
+2. The asterisks that pydantic writes for a secret are replaced with the secret (`_reveal_secrets`).
 3. The instance and its JSON are walked together, to add what a write needs to know, such as which fields the caller
    set (`_Annotator`).
 """
@@ -54,11 +54,11 @@ def dump(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
         TypeError: A custom serializer would store asterisks in place of a secret.
     """
     cls: Any = type(instance)
-    written = _serialize(instance, exclude_none=exclude_none)
+    written = _serialize(instance, exclude_none=exclude_none, is_read=is_read)
     return _Annotator(pydantic_schemas.classes_in(cls), is_read).annotate(instance, written)
 
 
-def _serialize(instance: Any, *, exclude_none: bool) -> Any:
+def _serialize(instance: Any, *, exclude_none: bool, is_read: bool) -> Any:
     cls: Any = type(instance)
     if hasattr(instance, "model_dump"):
         dump_instance = instance.model_dump
@@ -76,7 +76,7 @@ def _serialize(instance: Any, *, exclude_none: bool) -> Any:
             raise
         written = write(mode="python")  # it has a class of another library or binary data, which the encoder handles
     if _MASK in repr(written):
-        return _reveal_secrets(write(mode="python"), written, cls)
+        return _reveal_secrets(write(mode="python"), written, cls, is_read=is_read)
     return written
 
 
@@ -85,21 +85,22 @@ def _has_json_field(cls: type) -> bool:
     return any(schema["type"] == "json" for schema in pydantic_schemas.walk(pydantic_schemas.adapter(cls).core_schema))
 
 
-def _reveal_secrets(value: Any, written: Any, cls: type) -> Any:
+def _reveal_secrets(value: Any, written: Any, cls: type, *, is_read: bool) -> Any:
     """Return `written` with each masked secret replaced. `value` is the same data, serialized in Python mode."""
-    if _is_masked_secret(value, written):
+    if _is_masked_secret(value, written, is_read=is_read):
         secret = value.get_secret_value()
         with suppress(AttributeError, UnicodeDecodeError):  # a str is returned as it is, and so is binary data
             return secret.decode()
         return secret
 
+    reveal = partial(_reveal_secrets, cls=cls, is_read=is_read)
     is_same_size = isinstance(value, Collection) and isinstance(written, dict | list) and len(value) == len(written)
     if is_same_size and isinstance(written, list):
-        return [_reveal_secrets(item, written_item, cls) for item, written_item in zip(value, written, strict=True)]
+        return [reveal(item, written_item) for item, written_item in zip(value, written, strict=True)]
     if is_same_size and isinstance(value, Mapping):
         # Entries are paired by position, because JSON mode turns keys into strings.
         pairs = zip(written, value.values(), strict=True)
-        return {key: _reveal_secrets(item, written[key], cls) for key, item in pairs}
+        return {key: reveal(item, written[key]) for key, item in pairs}
 
     if _MASK in repr(written) and value != written:  # if they are equal, the user's data really has asterisks
         raise TypeError(
@@ -108,9 +109,13 @@ def _reveal_secrets(value: Any, written: Any, cls: type) -> Any:
     return written
 
 
-def _is_masked_secret(value: Any, written: Any) -> bool:
+def _is_masked_secret(value: Any, written: Any, *, is_read: bool) -> bool:
     if not hasattr(value, "get_secret_value"):
         return False
+    if is_read and written == _MASK and isinstance(value.get_secret_value(), bytes):
+        # A model's `SecretBytes` contains the stored string itself. In any other class it may or may not need base64,
+        # so that class has to choose with a serializer.
+        return True
     # `written` is the secret object itself if JSON mode failed. Anything else comes from a custom serializer.
     return written is value or written == str(value)
 
