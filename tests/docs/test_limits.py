@@ -107,11 +107,11 @@ EXPECTED: dict[str, dict[str, str]] = {
     },
     "Sizes": {
         "Largest object or watch event": f"{default(ApiListerWatcher, 'max_object_bytes') // MIB} MiB",
-        "Size of a list response that makes the informer request smaller pages": f"{body.PAGE_BYTES // MIB} MiB",
+        "Size of one page of a list, above which the informer asks for fewer objects per page": f"{body.PAGE_BYTES // MIB} MiB",
         "Deepest nesting allowed in a valid object": f"{raw_json.MAX_DEPTH} levels",
     },
     "Handlers": {
-        "Length of an event handler's queue, above which changes to the same object are merged": f"{OPTIONS.max_backlog:,}",
+        "Events that are queued for one handler before it gets only the latest state of each object": f"{OPTIONS.max_backlog:,}",
         "Periodic resync": "never" if OPTIONS.resync_period is None else f"{OPTIONS.resync_period}",
     },
     "Invalid objects": {
@@ -131,7 +131,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         f"but at most {history.FIGHT_SECONDS:g} s",
         "Rate limit for reconciles of one object": f"{rate_limit.RECONCILES_PER_SECOND} per second",
         "Timeout for one write, including waits for `Retry-After`": f"{timeouts.ONE_OBJECT:g} s",
-        "Longest delay before the next reconcile, if a write failed with a `Retry-After` header": f"{backoff.RETRY_AFTER_CAP:g} s",
+        "Longest `Retry-After` that postpones the retry of a failed reconcile": f"{backoff.RETRY_AFTER_CAP:g} s",
         "Time that a reconcile waits for the previous reconcile's writes to reach the caches": f"at most {SEEN_SECONDS:g} s",
         "Time for running reconciles to finish after SIGTERM": f"{default(Manager, 'grace_period'):g} s",
     },
@@ -139,7 +139,7 @@ EXPECTED: dict[str, dict[str, str]] = {
         "Time until a standby takes over from a crashed leader": f"{default(LeaderElector, 'lease_duration')} s",
         "Time until a leader stops if it cannot renew its Lease": f"{default(LeaderElector, 'renew_deadline'):g} s",
         "Interval between attempts to renew or acquire the Lease": f"{default(LeaderElector, 'retry_period'):g} s",
-        "Head start that healthy replicas get over a replica with [a cache that cannot sync](howto/missing-caches.md)": (
+        "Extra time that a replica waits before it takes a free Lease, if [one of its caches cannot sync](howto/missing-caches.md)": (
             f"{2 * default(LeaderElector, 'retry_period'):g} s"
         ),
     },
