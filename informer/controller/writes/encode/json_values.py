@@ -129,7 +129,7 @@ class JsonEncoder:
     def _mapping(self, value: Mapping[Any, Any], path: Path) -> dict[str, Any]:
         encoded = {}
         for key, item in value.items():
-            name = self._key(key, path)
+            name = key if type(key) is str and key.isascii() else self._key(key, path)
             encoded[name] = self.encode(item, (*path, name))
         return encoded
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.encode.canonical import same_json
 
 
 def is_noop(stored: Any, patch: Any) -> bool:
     """Return whether a merge patch would leave the stored value unchanged."""
-    if isinstance(patch, str):
-        return bool(stored == patch)
     if not isinstance(patch, dict):
-        return canonical_json(stored) == canonical_json(patch)  # compared as JSON, because in Python 1 == True
+        return same_json(patch, stored)
     if not isinstance(stored, dict):
         return False
     for name, value in patch.items():

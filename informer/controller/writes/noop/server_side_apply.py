@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeAlias
 
-from informer.controller.writes.encode.canonical import canonical_json
+from informer.controller.writes.encode.canonical import canonical_json, same_json
 from informer.controller.writes.managed_fields import ListIndex, applied_fields, entries
 from informer.core.objects import KubeObject
 
@@ -109,8 +109,9 @@ def _matches(owned: Mapping[str, Any], others: list[Any], stored: Any, given: An
     steps = owned.keys() - {"."}
     if not steps:
         # The value is a scalar, is atomic, or was applied empty. In the last case, other managers may have filled it.
-        others_own_children = any(theirs.keys() - {"."} for theirs in others)
-        return canonical_json(stored) == canonical_json(given) and not others_own_children
+        if any(theirs.keys() - {"."} for theirs in others):
+            return False
+        return same_json(stored, given)
 
     if isinstance(stored, dict) and isinstance(given, dict):
         if steps != {f"f:{name}" for name in given}:

@@ -122,8 +122,7 @@ class MergePatch(Verb):
             return None
         # The cache has only metadata, and we have sent this patch before. A mutating webhook may change the object on
         # every write, so sending the patch again could trigger another reconcile, and so on without end.
-        live = await self.reconcile.read(self.resource, self.key)
-        return live if live and live.uid == attempt.base.uid else None
+        return await self.reconcile.read(self.resource, self.key)
 
     def _is_noop(self, state: KubeObject, patch: Mapping[str, Any]) -> bool:
         if state.uid != self._uid or not _shows_patched_fields(state, patch):

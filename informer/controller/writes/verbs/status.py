@@ -79,8 +79,9 @@ class StatusPatch(MergePatch):
         if self._replace:
             status = {name: _replacing(stored.get(name), value) for name, value in status.items()}
         if self._conditions:
+            assert self._generation is not None
             present = stored.get("conditions") or []
-            status["conditions"] = merge_conditions(present, self._conditions, self._generation or 0)
+            status["conditions"] = merge_conditions(present, self._conditions, self._generation)
         attempt.body = {**self.body, "status": status}
         if self._replace or self._conditions:
             # Such a patch would be wrong for any other stored status, so it keeps its precondition however many
