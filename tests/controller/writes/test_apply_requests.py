@@ -423,9 +423,9 @@ async def test_whose_field_is_rejected(server, field, message, is_theirs):
     entry = {"manager": "person", "operation": "Update", "apiVersion": WEBSITES.api_version, "fieldsType": "FieldsV1"}
     fields = {"f:spec": {".": {}, "f:env": {'k:{"name":"A"}': {"f:name": {}, "f:value": {}}}, "f:extra": {}}}
     entries = [
-        entry | {"fieldsV1": fields},
         entry | {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {"f:applied": {}}}},
         entry | {"manager": "kubelet", "subresource": "status", "fieldsV1": {"f:status": {}}},
+        entry | {"fieldsV1": fields},
     ]
     live = theirs | {"metadata": {"name": "b", "namespace": "shop", "managedFields": entries}}
     server.faults.add(match(name="b", when=is_write), invalid(field, message))
@@ -629,3 +629,50 @@ async def test_a_list_after_a_restart(server):
         async with stepping(server, owning(PODS)) as step:
             sent.append(await step.sends(pod(*names)))
     assert sent == ["apply!", "", "apply!", "apply!", "apply!"]
+
+
+@pytest.mark.parametrize("other", [{"label_selector": "a=b"}, {"namespace": "other"}], ids=str)
+async def test_only_the_second_informer_has_it(server, other):
+    """When the first informer of a resource does not cover the object, the second should still prove a no-op."""
+
+    def setup(manager, _):
+        manager.factory.informer(CONFIG_MAPS, **other)
+        manager.factory.informer(CONFIG_MAPS)
+
+    async with stepping(server, setup) as step:
+        assert [await step.sends(applying()) for _ in range(2)] == ["apply!", ""]
+
+
+async def test_applying_the_reconciled_object_in_an_unknown_state(server):
+    """When a write to the reconciled object had an unknown outcome, an apply should read it, so as never to recreate it."""
+    server.faults.add(match("patch", WEBSITES), BROKEN)
+
+    async def act(context):
+        await asyncio.gather(context.patch({"spec": {"size": 1}}), return_exceptions=True)
+        await context.apply(WEBSITES, {"metadata": {"name": "a", "labels": {"a": "b"}}})
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "patch 500, peek, apply"
+
+
+async def test_blocking_that_is_already_set(server):
+    """When the server has rejected blockOwnerDeletion for one object, another object that has it should keep it."""
+    server.create(CONFIG_MAPS, config_map("theirs", namespace="shop"))
+    rejection = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion")
+
+    def blocks(obj):
+        return obj["metadata"]["ownerReferences"][0].get("blockOwnerDeletion", False)
+
+    async with stepping(server, owning()) as step:
+        await step(applying())
+        server.faults.add(match(name="theirs", when=is_write), rejection)
+        assert not blocks(await step(applying(config_map("theirs"), adopt=True)))
+        assert not blocks(await step(applying(config_map("theirs") | {"data": {"a": "2"}})))
+        assert blocks(await step(applying(CHANGED)))
+
+
+async def test_releasing_fields_in_a_foreign_object(server):
+    """When shared fields are given up with adopt=False, it should not matter whose the object is."""
+    server.create(CONFIG_MAPS, THEIRS)
+    async with stepping(server) as step:
+        assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True, adopt=False)) == "peek, apply"

@@ -9,12 +9,13 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import attrs
+import msgspec
 import pytest
 
 from informer import Metadata
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
 from tests.controller.writes.stepping import is_write, warnings
-from tests.controller.writes.test_instances import create, replaced, run
+from tests.controller.writes.test_instances import OWNER, create, replaced, run
 from tests.models.reading import REQUIRED, make
 from tests.support import PODS
 
@@ -197,3 +198,75 @@ async def test_keys_that_are_no_guess(server, caplog):
         patch = {"spec": spec(size=1, min_replicas=2)}
         await run(server, make("attrs", spec=(spec, REQUIRED)), lambda _, context: context.patch(patch))
     assert "guess" not in caplog.text
+
+
+async def test_an_unset_attribute(server):
+    """When an attribute of a class that is no model is UNSET, only that attribute should be left out."""
+    create(server, {})
+    spec = make("dataclass", first=(Any, None), second=(int, 2))(first=msgspec.UNSET)
+    await once(server, lambda _, context: context.patch({"spec": spec}))
+    assert server.objects(WEBSITES)[0]["spec"] == {"second": 2}
+
+
+async def test_owner_references_of_both_forms(server):
+    """When a complete owner reference precedes one from a `Metadata`, the second should still get its apiVersion."""
+    create(server, {}, ownerReferences=[OWNER])
+    first = OWNER | {"name": "m", "uid": "2"}
+
+    async def act(site, context):
+        references = [first, *site.metadata.owner_references]
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c", "ownerReferences": references}})
+
+    await run(server, make("attrs", metadata=(Metadata, REQUIRED)), act)
+    assert [one["apiVersion"] for one in server.objects(CONFIG_MAPS)[0]["metadata"]["ownerReferences"]] == ["v1", "v1"]
+
+
+async def test_a_struct_that_is_a_list(server):
+    """When a Struct has array_like=True and no tag, it should be written as the list of its values."""
+    create(server, {})
+    pair = msgspec.defstruct("Pair", [("a", int), ("b", int)], array_like=True)(1, 2)
+    await once(server, lambda _, context: context.patch({"spec": {"pair": pair}}))
+    assert server.objects(WEBSITES)[0]["spec"] == {"pair": [1, 2]}
+
+
+async def test_a_value_that_only_the_client_knows(server):
+    """When only the client's serializer can convert a value, its result should be written, unless that is the same value."""
+    create(server, {})
+    known, unknown = object(), object()
+
+    def setup(manager, _):
+        original = manager.api.sanitize_for_serialization
+        converted = {id(known): "text", id(unknown): unknown}
+        manager.api.sanitize_for_serialization = lambda value: converted.get(id(value)) or original(value)
+
+    await once(server, lambda _, context: context.patch({"spec": {"a": known}}), setup)
+    assert server.objects(WEBSITES)[0]["spec"] == {"a": "text"}
+    with pytest.raises(TypeError, match="spec.a is a object"):
+        await once(server, lambda _, context: context.patch({"spec": {"a": unknown}}), setup)
+
+
+async def test_an_instance_beside_a_cache_of_metadata(server):
+    """When the cache has only metadata, the stored fields are unknown, so an unset default should not overwrite them."""
+    create(server, {})
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}})
+    data = make("pydantic", a=(str, "default"), b=(str, ""))(b="ours")
+
+    def setup(manager, _):
+        manager.factory.informer(CONFIG_MAPS, metadata_only=True)
+
+    await once(server, lambda _, context: context.patch_object(CONFIG_MAPS, "c", {"data": data}), setup)
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "theirs", "b": "ours"}
+
+
+async def test_a_child_that_is_built_from_scratch(server):
+    """When a new instance is applied to an existing child, its defaults should be sent although the child lacks them."""
+    create(server, {})
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
+    data = make("attrs", a=(str, "default"), b=(str, ""))
+
+    def setup(manager, _):
+        manager.factory.informer(CONFIG_MAPS, model=make("attrs", data=(data, REQUIRED)))
+
+    body = {"metadata": {"name": "c"}, "data": data(b="1")}
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False), setup)
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "default", "b": "1"}

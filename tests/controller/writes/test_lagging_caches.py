@@ -22,7 +22,7 @@ def site(server):
 
 @pytest.mark.parametrize(
     ("options", "expected"),
-    [({}, "patch"), ({"label_selector": "a=b"}, "patch, patch"), ({"namespace": "other"}, "patch, patch")],
+    [({}, "patch"), ({"label_selector": "a=b"}, "patch, patch"), ({"namespace": ["other", "third"]}, "patch, patch")],
     ids=["selected", "not selected", "another namespace"],
 )
 async def test_a_repeat_before_the_cache_has_the_first(server, options, expected):
@@ -78,3 +78,30 @@ async def test_progress_in_another_field_each_time(server, caplog):
         await asyncio.sleep(1)
     (text,) = warnings(caplog)
     assert "'status.step'" in text
+
+
+@pytest.mark.parametrize("meanwhile", ["changed after the read", "deleted before the read"])
+async def test_the_read_for_a_repeated_patch_is_outdated(server, meanwhile):
+    """When a metadata-only cache is newer than the read that shows a no-op, or the read finds nothing, it should be sent."""
+
+    async def interfere(exchange, proceed):
+        async def change_first(data, send):
+            server.patch(CONFIG_MAPS, "c", {"data": {"x": "back"}}, namespace="shop")
+            await asyncio.sleep(1)
+            await send(data)
+
+        if meanwhile == "changed after the read":
+            exchange.filters.append(change_first)
+        else:
+            server.delete(CONFIG_MAPS, "c", namespace="shop")
+        await proceed()
+
+    def remove(context):
+        return asyncio.gather(context.patch_object(CONFIG_MAPS, "c", {"data": {"x": None}}), return_exceptions=True)
+
+    async with stepping(server, owning(metadata_only=True)) as step:
+        await step(remove)
+        server.faults.add(match("list", CONFIG_MAPS), interfere)
+        assert await step.sends(remove) == (
+            "list, patch" if meanwhile == "changed after the read" else "list, patch 404"
+        )

@@ -7,11 +7,11 @@ import asyncio
 import pytest
 from attrs import evolve
 
-from informer import ApiError
+from informer import ApiError, checks
 from informer.testing import match
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, config_map, owners, reference, website
 from tests.controller.writes.collector import Collector
-from tests.controller.writes.stepping import BROKEN, FORBIDDEN, is_write, stepping, warnings
+from tests.controller.writes.stepping import BROKEN, FORBIDDEN, describe, is_write, stepping, warnings
 
 
 @pytest.fixture(autouse=True)
@@ -157,3 +157,24 @@ async def test_a_deferred_owner_that_is_not_set(server, parent, caplog, meanwhil
     assert [owners(one) for one in server.objects(CONFIG_MAPS)] == expected
     assert len(warnings(caplog)) == (meanwhile in {"forbidden", "broken"})
     assert ("gets no owner and will stay" in caplog.text) == (meanwhile == "forbidden")
+
+
+@pytest.mark.parametrize(("write", "expected"), [("owners", "get, patch!"), ("status", "patch!")])
+async def test_patching_a_quarantined_object(server, parent, write, expected):
+    """When a finalizer patches its quarantined object, it should look up each owner, but need no read of the object."""
+    results = []
+
+    async def finalize(_, context):
+        server.requests.clear()
+        if write == "owners":
+            await context.patch({"metadata": {"ownerReferences": [parent]}})
+        else:
+            await context.patch_status({"phase": "Deleting"})
+        results.append(describe(server.requests))
+
+    server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}, "spec": {"wait": "x"}}, namespace="shop")
+    server.delete(WEBSITES, "a", namespace="shop")
+    invalid = [checks.duration("spec.wait")]
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize), checks=invalid):
+        await asyncio.sleep(1)
+    assert results == [expected]

@@ -317,6 +317,15 @@ async def test_a_futile_patch(server):
         assert await step.sends(act) == "patch"
 
 
+@pytest.mark.usefixtures("child")
+async def test_removing_a_map_again(server):
+    """When a map that a patch has removed comes back, the same patch should remove it again."""
+    async with stepping(server, owning()) as step:
+        for _ in range(2):
+            server.patch(CONFIG_MAPS, "c", {"data": {"a": "b"}}, namespace="shop")
+            assert "data" not in await step(patching({"data": None}))
+
+
 async def test_a_pruned_patch_without_a_webhook(server):
     """When a pruned patch changes nothing, it causes no loop, so it should not be suspended."""
     async with stepping(server) as step:

@@ -51,6 +51,8 @@ async def test_a_proxy_answers_a_status_patch(server):
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate"}, True),
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate", "rollingUpdate": {}}, False),
         ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, False),
+        ("spec.containers[0].probe.exec", "FieldValueForbidden", {"type": "Recreate"}, False),
+        ("spec.strategy.type.Update", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.other", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {}, False),
     ],
@@ -60,7 +62,10 @@ async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
     live = {"metadata": metadata, "spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
-    causes = [{"field": field, "reason": reason, "message": "may not be specified"}]
+    causes = [
+        {"field": "spec.size", "reason": "FieldValueInvalid"},
+        {"field": field, "reason": reason, "message": "may not be specified"},
+    ]
     server.faults.add(match(name="b", when=is_write), faults.status_answer(422, "Invalid", "invalid", causes=causes))
     server.faults.add(match(name="b"), faults.Answer(200, live))
     body = {"metadata": {"name": "b"}, "spec": {"strategy": strategy}}

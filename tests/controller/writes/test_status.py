@@ -188,12 +188,13 @@ async def test_a_stored_default_is_no_cause_to_warn(server, caplog, library):
 @pytest.mark.parametrize("replace", [True, False])
 async def test_a_nested_unset_default(server, caplog, replace):
     """When the unset default is in a nested instance, it should be written with replace=True, and be named otherwise."""
-    server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True}}}, namespace="shop")
-    dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False))
+    server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
+    dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
     cls = make("pydantic", "Status", dns=(dns | None, None))
     await write_status(server, cls, cls(dns=dns(name="a")), typed=True, replace=replace)
-    assert status_of(server, WEBSITES) == {"dns": {"name": "a", "ready": not replace}}
-    assert ["status.dns.ready" in text for text in warnings(caplog)] == [True] * (not replace)
+    assert status_of(server, WEBSITES) == {"dns": {"name": "a", "ready": not replace, "signed": not replace}}
+    named = [text.partition(" keeps")[0].rpartition(" ")[2] for text in warnings(caplog)]
+    assert named == ([] if replace else ["status.dns.ready", "status.dns.signed"])
 
 
 async def test_unset_in_msgspec(server, caplog):
@@ -202,3 +203,13 @@ async def test_unset_in_msgspec(server, caplog):
     cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
     await write_status(server, cls, cls("Failed"), typed=False, replace=True)
     assert status_of(server, WEBSITES) == {"phase": "Failed", "ready": True}
+
+
+async def test_a_stale_field_under_an_alias(server, caplog):
+    """When the stale value is stored under another alias, after a field that is absent, it should still be named."""
+    pydantic = pytest.importorskip("pydantic")
+    server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")
+    ready = pydantic.Field(False, validation_alias=pydantic.AliasChoices("ready", "isReady"))
+    cls = pydantic.create_model("Status", url=(str, ""), ready=(bool, ready), phase=(str, ""))
+    await write_status(server, cls, cls(phase="Failed"), typed=False)
+    assert ["status.ready" in text for text in warnings(caplog)] == [True]
