@@ -162,6 +162,7 @@ class Context:
         namespace: str = "",
         subresource: Literal["status"],
         replace: bool = False,
+        observed_generation: int | None = None,
     ) -> KubeObject: ...
     @overload
     async def patch_object(
@@ -177,6 +178,7 @@ class Context:
         namespace: str = "",
         subresource: str = "",
         replace: bool = False,
+        observed_generation: int | None = None,
     ) -> KubeObject | None:
         """Update any existing object with a JSON merge patch. A patch that a cache shows to be a no-op is not sent.
 
@@ -190,13 +192,15 @@ class Context:
             patch: The fields to change. None removes a field, a map is merged into the stored map, and a list replaces
                 the stored list.
             conditions: With `subresource="status"`, the conditions to set. The patch may then be `{}`. Conditions of
-                other types are kept. `lastTransitionTime` is filled in, and `observedGeneration` is set to the
-                generation that the cache has at the time of the call.
+                other types are kept. `lastTransitionTime` is filled in automatically.
             namespace: The namespace of the object. It defaults to that of the object being reconciled.
             subresource: `"status"` for a patch of the form `{"status": {…}}`, or `"scale"` for a patch such as
                 `{"spec": {"replicas": 3}}`.
             replace: With `subresource="status"`, give each field in the status exactly the given value instead of
                 merging maps, as in `patch_status`.
+            observed_generation: The `observedGeneration` of the conditions. Pass the `metadata.generation` of the
+                object on which you based them. The default is the generation that the cache has at the time of the
+                call, which may be newer if you have awaited anything since you read the object.
 
         Returns:
             The object after the patch, or None for the scale subresource.
@@ -205,19 +209,24 @@ class Context:
             ApiError: The server rejected the write or did not respond in time. The status is 404 if the object does not
                 exist, and 409 if the cached object was deleted and recreated under the same name.
             NotLeaderError: This process has lost the Lease, or may have lost it.
-            TypeError: A positional argument after the patch is not a `Condition`.
+            TypeError: A positional argument after the patch is not a `Condition`, or `observed_generation` is not an
+                int.
             ValueError: The name or namespace is missing, the patch has fields that the subresource would ignore,
-                `conditions` or `replace` is used without `subresource="status"`, or an owner reference is incomplete
-                or names an owner in another namespace.
+                `conditions` or `replace` is used without `subresource="status"`, `observed_generation` is used
+                without conditions, or an owner reference is incomplete or names an owner in another namespace.
         """
         reconcile = self._reconcile
         key = reconcile.key_of(resource, name, namespace)
-        if not all(isinstance(condition, Condition) for condition in conditions):
-            raise TypeError(
-                "patch_object takes only Conditions after the patch; pass namespace= and subresource= by name"
-            )
+        _check_conditions(conditions, observed_generation)
         if subresource == "status":
-            return await _write(_status_verb(reconcile, resource, key, patch, conditions, replace=replace))
+            encoded = _encode_status_patch(reconcile, resource, key, patch, conditions, replace=replace)
+            if conditions or (replace and encoded["status"] is not None):
+                return await _write(
+                    StatusPatch(
+                        reconcile, resource, key, encoded, conditions, replace=replace, generation=observed_generation
+                    )
+                )
+            return await _write(PlainStatusPatch(reconcile, resource, key, encoded))
         if conditions or replace:
             raise ValueError('conditions and replace=True apply to the status, so they need subresource="status"')
         encoded = encode_patch(reconcile, resource, key, patch)
@@ -438,7 +447,18 @@ async def _write(verb: Verb) -> KubeObject:
     return result
 
 
-def _status_verb(
+def _check_conditions(conditions: Sequence[object], observed_generation: object) -> None:
+    if not all(isinstance(condition, Condition) for condition in conditions):
+        raise TypeError("patch_object takes only Conditions after the patch; pass namespace= and subresource= by name")
+    if observed_generation is None:
+        return
+    if type(observed_generation) is not int:
+        raise TypeError(f"observed_generation must be an int, not {type(observed_generation).__name__}")
+    if not conditions:
+        raise ValueError("observed_generation is written into conditions, so it needs at least one Condition")
+
+
+def _encode_status_patch(
     reconcile: ReconcileWriter,
     resource: Resource,
     key: str,
@@ -446,15 +466,13 @@ def _status_verb(
     conditions: Sequence[Condition],
     *,
     replace: bool,
-) -> Verb:
-    """Return the verb for `patch_object(..., subresource="status")`."""
+) -> dict[str, Any]:
+    """Encode and validate the patch of `patch_object(..., subresource="status")`. With conditions, it may be empty."""
     encoded = encode_patch(reconcile, resource, key, patch, "replace" if replace else "merge")
     if conditions and encoded.get("status") is None:
         encoded["status"] = {}
     _require_field("status", encoded, '{"status": {…}}')
-    if conditions or (replace and encoded["status"] is not None):
-        return StatusPatch(reconcile, resource, key, encoded, conditions, replace=replace)
-    return PlainStatusPatch(reconcile, resource, key, encoded)
+    return encoded
 
 
 def _require_field(field: str, patch: Mapping[str, Any], example: str) -> None:

@@ -79,6 +79,14 @@ async def test_conditions_after_a_conflict(server, setup):
     assert (result.metadata.generation, conditions[-1]["observedGeneration"]) == (2, 1)
 
 
+async def test_the_generation_that_the_caller_read(server):
+    """When the caller states the generation that it read, the condition should get that one although the cache is newer."""
+    server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
+    async with stepping(server, owning(POOLS)) as step:
+        result = await step(reporting({}, READY, observed_generation=1))
+    assert (result.metadata.generation, result["status"]["conditions"][-1]["observedGeneration"]) == (2, 1)
+
+
 async def test_replace_in_another_object(server):
     """When replace=True is given, a map should have exactly the given keys, and a null status should remove the status."""
     async with stepping(server) as step:
@@ -93,6 +101,8 @@ async def test_replace_in_another_object(server):
     [
         (({}, READY), {}, ValueError, 'need subresource="status"'),
         (({},), {"replace": True, "subresource": "scale"}, ValueError, 'need subresource="status"'),
+        (({"status": {}},), {"subresource": "status", "observed_generation": 1}, ValueError, "at least one Condition"),
+        (({}, READY), {"subresource": "status", "observed_generation": "1"}, TypeError, "must be an int"),
         (({}, "shop"), {}, TypeError, "only Conditions"),
         (({"size": 1}, READY), {"subresource": "status"}, ValueError, "has the form"),
     ],

@@ -50,13 +50,16 @@ class StatusPatch(MergePatch):
         conditions: Sequence[Condition],
         *,
         replace: bool,
+        generation: int | None = None,
     ) -> None:
         super().__init__(reconcile, resource, key, patch, digest=0)  # `choose_base` sets the digest
         self._conditions = conditions
         self._replace = replace
-        # `observedGeneration` is the generation that the caller has acted on, even if a newer one turns up later.
-        seen = reconcile.object if self.targets_reconciled_object else reconcile.writer.cached(resource, key)
-        self._generation = seen.metadata.generation if seen else None
+        # `observedGeneration` is fixed now, so that a retry after a conflict does not claim to have seen a newer spec.
+        if generation is None:
+            seen = reconcile.object if self.targets_reconciled_object else reconcile.writer.cached(resource, key)
+            generation = seen.metadata.generation if seen else None
+        self._generation = generation
 
     async def choose_base(self) -> Base:
         """Return a state that includes the status, reading the object if no cache has one."""
