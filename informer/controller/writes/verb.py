@@ -86,12 +86,21 @@ class Verb(ABC):
     references. It also detects write fights and hot loops, provided that it knows the object's state before the write.
     The methods are listed in the order in which the pipeline calls them.
 
+    Two things are the subclass's job:
+
+    - `body` must be shaped like the object, such as `{"metadata": {...}, "data": {...}}`, because the safeguards look
+      for owner references and changed fields in it. With any other shape they find nothing, and no error says so. If the
+      payload has another format, such as JSON Patch, `request` must derive it from `attempt.body`.
+    - `request` must add the preconditions. Send `attempt.base.uid`, or a recreated object of the same name is written
+      too. If `plan` has set `attempt.has_precondition`, also send `attempt.base.resource_version`.
+
     Attributes:
         reconcile: The state that the writes of this reconcile share.
         resource: The resource of the object to write.
         key: The key of the object to write.
         body: The encoded body. It is never modified, because every attempt starts from it.
-        digest: A hash of what the caller asked for. Calls with equal digests count as the same write.
+        digest: A hash of everything that the caller asked for, usually `hash(canonical_json(body))`. Calls with equal
+            digests count as the same write, and a write that must be repeated counts as a fight.
         owned: The pipeline adds an owner reference that makes the reconciled object the controller of this object.
         subresource: The subresource that is written, such as `status`. Empty for the object itself.
     """

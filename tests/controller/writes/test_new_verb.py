@@ -9,6 +9,7 @@ import pytest
 
 from informer import ApiError
 from informer.controller.writes.encode.body import encode_patch
+from informer.controller.writes.encode.canonical import canonical_json
 from informer.controller.writes.pipeline import execute
 from informer.controller.writes.send.request import Request
 from informer.controller.writes.verb import Verb
@@ -19,9 +20,11 @@ from tests.controller.writes.stepping import after_writes, warnings
 class Trial(Verb):
     def __init__(self, context, patch):
         body = encode_patch(context._reconcile, CONFIG_MAPS, "shop/c", patch)
-        super().__init__(context._reconcile, CONFIG_MAPS, "shop/c", body, digest=hash(str(body)))
+        super().__init__(context._reconcile, CONFIG_MAPS, "shop/c", body, digest=hash(canonical_json(body)))
 
     async def request(self, attempt):
+        if attempt.base:
+            attempt.set_metadata("uid", attempt.base.uid)
         return Request.merge_patch(attempt.body)
 
 

@@ -18,7 +18,8 @@ class Request(NamedTuple):
     Attributes:
         verb: The `verb` label under which `informer_writes_total` counts the request.
         method: The HTTP method. A POST goes to the collection, and any other method to the object.
-        body: A mapping to send as JSON, or bytes to send unchanged.
+        body: A mapping, which the client serializes as JSON. Bytes are passed through only with a content type that
+            the client does not serialize itself, such as the one that `Request.apply` uses.
         content_type: The content type of the body.
         subresource: The subresource, such as `status`. Empty for the object itself.
         query: Query parameters. `fieldManager` defaults to the name of the `Manager`.
