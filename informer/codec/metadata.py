@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 from msgspec import Raw, Struct
-from msgspec.structs import astuple, force_setattr
+from msgspec.structs import force_setattr, replace
 
 from informer.codec import brackets
 from informer.codec.raw_json import DECODE_ERRORS, MAX_DEPTH, loosely, text_of, texts_of
@@ -107,11 +107,17 @@ class ObjectMeta(_Identity, Struct, gc=False, frozen=True, rename="camel"):
         force_setattr(self, "annotations", ReadOnlyDict(self.annotations))
 
     def __copy__(self) -> Self:
-        return self  # It is immutable, and msgspec's own copy would drop the identity.
+        duplicate = replace(self)
+        duplicate.__setstate__(self._identity())
+        return duplicate
 
     def __reduce__(self) -> tuple[Any, ...]:
-        identity = {name: getattr(self, name) for name in _Identity.__slots__ if hasattr(self, name)}
-        return type(self), astuple(self), identity
+        return (*Struct.__reduce__(self), self._identity() or None)
+
+    def _identity(self) -> dict[str, str]:
+        """Return the identity that msgspec would not copy or pickle. In `Metadata`, these are ordinary fields."""
+        slots = (name for name in _Identity.__slots__ if name not in self.__struct_fields__)
+        return {name: getattr(self, name) for name in slots if hasattr(self, name)}
 
     def __setstate__(self, identity: Mapping[str, str]) -> None:
         for name, value in identity.items():

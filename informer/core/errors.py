@@ -133,6 +133,11 @@ _UNKNOWN_PATH = ("could not find the requested resource", "404 page not found")
 _NAME_NOT_FOUND = re.compile(r'"([^"]+)" not found')
 
 
+def is_unknown_path(error: ApiError) -> bool:
+    """Return whether an error is the API server's generic response to a URL that it does not serve."""
+    return error.status == 404 and any(wording in error.message for wording in _UNKNOWN_PATH)
+
+
 def is_gone(error: ApiError, name: str | None = None) -> bool:
     """Return whether an error means that the requested object does not exist. Every such decision uses this function.
 
@@ -154,7 +159,7 @@ def is_gone(error: ApiError, name: str | None = None) -> bool:
     # ruff: disable[SLF001] - these members exist for this function
     if error.status != 404 or not error._may_be_about_an_object:
         return False
-    if any(wording in error.message for wording in _UNKNOWN_PATH):
+    if is_unknown_path(error):
         return False
     quoted = _NAME_NOT_FOUND.search(error.message)
     missing = error._details_name or (quoted[1] if quoted else "")

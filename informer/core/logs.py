@@ -73,16 +73,20 @@ def _name_the_server(record: logging.LogRecord) -> bool:
 
 
 def _escape(record: logging.LogRecord) -> bool:
-    """Escape any unprintable characters in a record's message, `key` field and traceback."""
+    """Escape any unprintable characters in a record's message and `key` field, and in its traceback if the key has any."""
     # A filter must not raise into the code that logs. The handler will meet the same error and report it.
     with suppress(Exception):
-        if isinstance(key := getattr(record, "key", None), str):
-            record.key = _printable(key)
+        key = getattr(record, "key", None)
+        has_unsafe_key = isinstance(key, str) and not key.isprintable()
+        if has_unsafe_key:
+            record.key = _printable(str(key))
         message = record.getMessage()
         if not message.isprintable():
             record.msg = _printable(message)
             record.args = ()
-        if record.exc_info and record.exc_info[1] is not None:
+        # Setting `exc_text` bypasses the program's `Formatter.formatException`, which may redact secrets. So do that
+        # only if the exception may quote a name that could forge a line.
+        if has_unsafe_key and record.exc_info and record.exc_info[1] is not None:
             record.exc_text = _escaped_traceback(record.exc_info[1])
     return True
 

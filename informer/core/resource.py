@@ -87,7 +87,7 @@ def require_namespace(value: object) -> None:
         )
 
 
-@frozen(cache_hash=True)
+@frozen
 class Resource:
     """An API resource, identified by its group, version and plural.
 

@@ -567,6 +567,7 @@ def test_programs_are_typed(tmp_path: Path) -> None:
             if "import kopf" in text and importlib.util.find_spec("kopf") is None:
                 continue
             (tmp_path / f"{name.replace('-', '_').replace('/', '_')}_{number}.py").write_text(text)
+    (tmp_path / "drains.py").write_text(blocks("throttle")[0])  # the page's test imports its first program
     files = [str(file) for file in sorted(tmp_path.glob("*.py"))]
     command = [sys.executable, "-m", "mypy", "--strict", *files]
     environment = {"MYPYPATH": f"{tmp_path}:{DOCS / 'examples'}", "PATH": ""}

@@ -16,7 +16,7 @@ from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.verb import Attempt, Base
 from informer.controller.writes.verbs.patch import MergePatch
-from informer.core.errors import ApiError, is_gone, not_served
+from informer.core.errors import ApiError, is_gone, is_unknown_path, not_served
 from informer.core.resource import Resource
 
 
@@ -93,9 +93,9 @@ class StatusPatch(MergePatch):
 
     async def recover(self, attempt: Attempt, error: ApiError) -> Base | None:
         """Retry a conflict, and explain a 404 for an object that exists."""
-        if not is_gone(error):
+        if not (is_gone(error) or is_unknown_path(error)):
             return await super().recover(attempt, error)
-        # The server sends the same 404 for a missing status subresource as for a missing object.
+        # A missing status subresource gives the same 404 as a missing object, or as an unknown URL on the fake server.
         await self._read()  # raises if the object is gone
         text = f"the CRD of {self.resource} has no `subresources: {{status: {{}}}}`, which a status needs"
         raise not_served(text, reason=error.reason) from error
