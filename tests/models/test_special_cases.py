@@ -10,8 +10,10 @@ import pytest
 
 from informer import Quantity
 from informer.models.decode_errors import problems_of
+from informer.models.reader import Reader, UnfitError
+from informer.models.shapes import MAX_PROBLEMS
 from tests.controller.operating import WEBSITES, once
-from tests.models.reading import REQUIRED, make, named, read
+from tests.models.reading import REQUIRED, THINGS, make, named, read, thing
 from tests.models.writing import reconciled, written_back, written_spec
 
 pydantic = pytest.importorskip("pydantic")
@@ -29,6 +31,66 @@ def test_attrs_type_without_an_annotation():
 
     assert read(Spec, {"size": 1}).size == 1
     assert named(Spec, {"size": "1"}) == [("size", '"1"')]
+
+
+def test_attribute_after_one_without_an_argument():
+    """When an attrs attribute has `init=False`, the attributes after it should still be read."""
+
+    @attrs.define
+    class Spec:
+        cached: int = attrs.field(init=False, default=0)
+        size: int = 0
+
+    assert read(Spec, {"cached": 1, "size": 2}) == Spec(size=2)
+
+
+def test_entry_after_a_null_in_a_map():
+    """When a map has a null entry, the entries after it should still be read."""
+    spec = make("attrs", sizes=(dict[str, int], REQUIRED))
+    assert read(spec, {"sizes": {"a": None, "b": 1}}).sizes == {"b": 1}
+
+
+def test_unfit_error_names_the_place():
+    """When an object is invalid, the error should name the first invalid field, or else the object's root."""
+    reader = Reader(make("attrs", size=(int, 0)), THINGS)
+    with pytest.raises(UnfitError, match=r"it does not fit Thing at size$"):
+        reader.read(thing({"size": "a"}))
+    with pytest.raises(UnfitError, match=r"it does not fit Thing at its root$"):
+        reader.read(thing([]))
+
+
+def test_problems_of_a_list_after_other_problems():
+    """When earlier fields are invalid too, a list should still report each of its invalid items."""
+    spec = make("attrs", first=(list[int], REQUIRED), second=(list[int], REQUIRED))
+    found = named(spec, {"first": ["a"] * (MAX_PROBLEMS // 2), "second": ["a", "b"]})
+    assert found[-2:] == [("second[0]", '"a"'), ("second[1]", '"b"')]
+
+
+def test_typo_in_a_later_pydantic_attribute(caplog):
+    """When the misspelled attribute of a pydantic model is not its first, there should still be a warning."""
+    read(make("pydantic", "Later", size=(int, 0), refersh=(int, 0)), {"refresh": 1})
+    assert "refersh" in caplog.text
+
+
+def test_absent_nullable_field_of_a_pydantic_model():
+    """When a required `X | None` field of a pydantic model is absent, it should be read as None."""
+    assert read(make("pydantic", size=(int | None, REQUIRED)), {}).size is None
+
+
+def test_invalid_key_at_the_root_of_a_decoder():
+    """When a `decode=` function rejects a key of the object itself, the problem should quote none of the object."""
+    raw = b'{"password": 1}'
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(raw, type=dict[int, int])
+    assert [(one.path, one.value) for one in problems_of(caught.value, raw, None)] == [((), "")]
+
+
+def test_decoder_error_below_a_map_that_lacks_the_path():
+    """When the path of a `decode=` error cannot be followed into an inner map, the outer map should be blamed."""
+    hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(b'{"it": {"a": {"sizes": {"b": "c"}}}}', type=hint)
+    assert [one.path for one in problems_of(caught.value, b'{"it": {"a": {}}}', None)] == [("it",)]
 
 
 def test_self_in_a_generic_class():
@@ -128,6 +190,63 @@ async def test_nested_list_in_place_of_an_object(server):
 
     found = await written_back(server, spec, stored, swap)
     assert found["items"] == [{"size": 2, "zone": "a", "note": "kept"}, [2]]
+
+
+@pytest.mark.parametrize("first", [[1], {"a": 1}])
+async def test_item_whose_converter_changes_a_value_type(server, first):
+    """When a converter turns a stored string into another JSON type, the item should keep its undeclared fields."""
+
+    def convert(value: Any) -> Any:
+        return first if value == "auto" else value
+
+    @attrs.define
+    class Item:
+        size: int
+        mode: Any = attrs.field(converter=convert)
+
+    stored = {"items": [{"size": 1, "mode": "auto", "note": "kept"}]}
+    spec = make("attrs", items=(list[Item], REQUIRED))
+    found = await written_back(server, spec, stored, lambda spec: spec.items.append(Item(2, "manual")))
+    assert [(item["size"], item.get("note")) for item in found["items"]] == [(1, "kept"), (2, None)]
+
+
+async def test_spelling_from_another_item(server):
+    """When a new item has an attribute whose key is guessed, it should be spelled as in the object's other items."""
+
+    @attrs.define
+    class Item:
+        name: str
+        zone: str | None = None
+        tags: list[str] = attrs.Factory(list)
+        pod_ip: str | None = None
+
+    @attrs.define
+    class Spec:
+        items: list[Item]
+
+    stored = {"items": [{"name": "a", "podIP": "10.0.0.1"}]}
+    found = await written_back(server, Spec, stored, lambda spec: spec.items.append(Item("b", pod_ip="10.0.0.2")))
+    assert found["items"][1]["podIP"] == "10.0.0.2"
+
+
+async def test_changed_nested_list(server):
+    """When an item of a nested list changes, it should keep its undeclared fields."""
+    cell = make("attrs", name=(str, ""), size=(int, 0))
+    spec = make("attrs", rows=(list[list[cell]], REQUIRED))
+    stored = {"rows": [[{"name": "a", "size": 1, "note": "kept"}]]}
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.rows[0][0], "size", 2))
+    assert found["rows"] == [[{"name": "a", "size": 2, "note": "kept"}]]
+
+
+async def test_dict_in_place_of_a_pydantic_instance(server):
+    """When a nested pydantic instance is replaced by an equal dict, the stored object should stay as it is."""
+    disk = make("pydantic", size=(int, 0))
+    spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
+
+    def replace(spec):
+        spec.disk, spec.replicas = {"size": 1}, 2
+
+    assert await written_back(server, spec, {"disk": {"size": 1}}, replace) == {"disk": {"size": 1}, "replicas": 2}
 
 
 async def test_pydantic_instance_in_an_any_field(server):
