@@ -246,6 +246,17 @@ async def test_pods_that_outlast_their_grace_period(
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
+@pytest.mark.parametrize(("stops_after", "asked_at"), [(35, 55), (36, 50)], ids=["on time", "late"])
+async def test_the_other_replica_shows_how_long_pods_need(
+    server: Simulation, api: Any, stops_after: int, asked_at: int
+) -> None:
+    """When the other replica has left within five seconds after its grace period, less time should be reserved."""
+    for name in server.nodes(2):
+        server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
+    await drain(api, ["n0", "n1"], timeout=110)
+    assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
+
+
 async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
     """When an app has a ready pod on another node, or all on one, none should wait."""
     for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
