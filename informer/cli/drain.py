@@ -232,8 +232,11 @@ async def _what_stays_cordoned(
 
     lines = []
     # Someone else's cordon may be there for a reason, such as a failing disk, so the command must not lift it.
-    if foreign := cordoned - our_cordons:
-        lines.append(f"{count(len(foreign), 'node')} had already been cordoned, not by this drain")
+    foreign = [name for name in nodes if name in cordoned and name not in our_cordons]
+    if foreign:
+        lines.append(
+            f"{count(len(foreign), 'node')} had already been cordoned, not by this drain: {', '.join(foreign)}"
+        )
     ours = [name for name in nodes if name in our_cordons and (name in cordoned or name in unknown)]
     if not ours:
         return lines or ["no node is cordoned by this drain"]
@@ -242,7 +245,8 @@ async def _what_stays_cordoned(
         verb = "may be"
     cluster = [f"--{flag}={getattr(options, flag)}" for flag in ("kubeconfig", "context") if getattr(options, flag)]
     command = shlex.join(["kubectl", "uncordon", *cluster, *ours])
-    return [*lines, f"{count(len(ours), 'node')} {verb} cordoned. To undo that, run: {command}"]
+    scope = "in addition, " if foreign else ""
+    return [*lines, f"{scope}{count(len(ours), 'node')} {verb} cordoned. To undo that, run: {command}"]
 
 
 def _document(state: NodeProgress) -> dict[str, object]:

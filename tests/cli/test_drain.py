@@ -247,8 +247,8 @@ async def test_a_missing_flag(server: Simulation, cli: Cli, flag: str, pod: Any)
 @pytest.mark.parametrize(
     ("words", "advice"),
     [
-        (["n0", "n1"], ["1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
-        (["-l", "pool"], ["1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
+        (["n0", "n1"], ["in addition, 1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
+        (["-l", "pool"], ["in addition, 1 node stays cordoned. To undo that, run: kubectl uncordon n0"]),
         (["n1"], []),
         (["n0", "n1", "n9"], []),
     ],
@@ -259,7 +259,7 @@ async def test_the_cordon_of_someone_else(server: Simulation, cli: Cli, words: l
         server.patch(NODES, node, {"metadata": {"labels": {"pool": "old"}}, "spec": {"unschedulable": node == "n1"}})
         server.pod(node, owner="")
     lines = (await cli("drain", *words)).err.splitlines()
-    assert lines[-1 - len(advice) :] == ["1 node had already been cordoned, not by this drain", *advice]
+    assert lines[-1 - len(advice) :] == ["1 node had already been cordoned, not by this drain: n1", *advice]
 
 
 @pytest.mark.parametrize(
