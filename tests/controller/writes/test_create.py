@@ -300,3 +300,9 @@ async def test_the_stored_object_cannot_be_read(server):
             with pytest.raises(ApiError, match=message):
                 await step(creating())
         assert [(await step(creating())).name] == names(server)
+
+
+async def test_a_name_beside_generate_name(server):
+    """When the body has both, the name should win, as on the server."""
+    async with stepping(server) as step:
+        assert (await step(creating(config_map(generateName="other-")))).name == "c"

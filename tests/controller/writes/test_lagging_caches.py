@@ -97,7 +97,7 @@ async def test_the_read_for_a_repeated_patch_is_outdated(server, meanwhile):
         await proceed()
 
     def remove(context):
-        return asyncio.gather(context.patch_object(CONFIG_MAPS, "c", {"data": {"x": None}}), return_exceptions=True)
+        return asyncio.gather(context.patch_object(CONFIG_MAPS, "c", {"data": None}), return_exceptions=True)
 
     async with stepping(server, owning(metadata_only=True)) as step:
         await step(remove)

@@ -223,3 +223,10 @@ async def test_a_stale_field_under_an_alias(server, caplog):
     cls = pydantic.create_model("Status", url=(str, ""), ready=(bool, ready), phase=(str, ""))
     await write_status(server, cls, cls(phase="Failed"), typed=False)
     assert ["status.ready" in text for text in warnings(caplog)] == [True]
+
+
+async def test_the_generation_of_the_other_object(server):
+    """When another object has another generation than the reconciled one, its conditions should get its own."""
+    server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
+    async with stepping(server, owning(POOLS)) as step:
+        assert (await step(reporting({}, READY)))["status"]["conditions"][-1]["observedGeneration"] == 2
