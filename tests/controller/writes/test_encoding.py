@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import json
 import logging
@@ -12,9 +13,9 @@ import attrs
 import msgspec
 import pytest
 
-from informer import Metadata
+from informer import Duration, Metadata, checks
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
-from tests.controller.writes.stepping import is_write, warnings
+from tests.controller.writes.stepping import is_write, stepping, warnings
 from tests.controller.writes.test_instances import OWNER, create, replaced, run
 from tests.models.reading import REQUIRED, make
 from tests.support import PODS
@@ -270,3 +271,107 @@ async def test_a_child_that_is_built_from_scratch(server):
     body = {"metadata": {"name": "c"}, "data": data(b="1")}
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False), setup)
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "default", "b": "1"}
+
+
+def watching(resource, model):
+    return lambda manager, _: manager.factory.informer(resource, model=model)
+
+
+async def test_a_default_in_another_format(server, caplog):
+    """When the stored status spells an unset default differently, no warning should say that the two differ."""
+    status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
+    create(server, {})
+    server.patch(WEBSITES, "a", {"status": {"wait": "60s"}}, namespace="shop")
+    model = make("attrs", status=(status, REQUIRED))
+    found = await run(server, model, lambda _, context: context.patch_status(status(phase="Done")))
+    assert (found["status"], warnings(caplog)) == ({"wait": "60s", "phase": "Done"}, [])
+
+
+async def test_an_incomplete_reference_in_a_dict(server):
+    """When a body of plain dicts has an owner reference without apiVersion, it should be rejected and not completed."""
+    create(server, {}, ownerReferences=[OWNER])
+    body = {"metadata": {"name": "c", "ownerReferences": [{key: OWNER[key] for key in ("kind", "name", "uid")}]}}
+    with pytest.raises(ValueError, match="an owner reference is a dict with apiVersion"):
+        await once(server, lambda _, context: context.apply(CONFIG_MAPS, body))
+
+
+async def test_the_status_of_an_object_in_no_cache(server):
+    """When no cache has an object, an instance should still be written to its status."""
+    create(server, {})
+    patch = {"status": make("attrs", phase=(str, ""))(phase="Done")}
+
+    async def act(_, context):
+        with server.drop_events():
+            server.create(WEBSITES, website("b"))
+        await context.patch_object(WEBSITES, "b", patch, subresource="status")
+
+    await once(server, act)
+    assert server.get(WEBSITES, "b", namespace="shop")["status"] == {"phase": "Done"}
+
+
+async def test_two_models_of_one_resource(server):
+    """When two models read a resource, an instance should be compared through its own, so that no default is added."""
+    create(server, {"size": 1})
+    spec = make("attrs", size=(int, 0), paused=(bool, False))
+
+    def setup(manager, _):
+        manager.factory.informer(WEBSITES, namespace="shop", model=make("attrs", kind=(str, "")))
+        manager.factory.informer(WEBSITES, field_selector="metadata.name=a", model=make("attrs", spec=(spec, REQUIRED)))
+
+    await once(server, lambda _, context: context.patch({"spec": spec(size=2)}), setup)
+    assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}
+
+
+async def test_plain_metadata_beside_an_instance(server):
+    """When the model has a class for metadata and the patch has a dict there, both parts should be written."""
+    create(server, {"size": 1})
+    spec = make("attrs", size=(int, 0))
+    model = make("attrs", metadata=(make("attrs", name=(str, "")), REQUIRED), spec=(spec, REQUIRED))
+    patch = {"metadata": {"labels": {"a": "b"}}, "spec": spec(size=2)}
+    found = await run(server, model, lambda _, context: context.patch(patch))
+    assert (found["metadata"]["labels"], found["spec"]) == ({"a": "b"}, {"size": 2})
+
+
+async def test_an_instance_in_the_finalizer_of_a_quarantined_object(server):
+    """When the reconciled object is quarantined, it should not be consulted for the spelling of a key."""
+    create(server, {"wait": "x"}, finalizers=["a.test/f"])
+    server.delete(WEBSITES, "a", namespace="shop")
+    server.create(WEBSITES, website("b", MaxReplicas="9"))
+    data = make("attrs", max_replicas=(str, ""))
+
+    async def finalize(_, context):
+        await context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": data(max_replicas="2")}, owned=False)
+
+    def setup(manager, controller):
+        manager.factory.informer(WEBSITES, namespace="shop", model=make("attrs", spec=(data, REQUIRED)))
+        controller.finalizer("a.test/f", finalize)
+
+    async with stepping(server, setup, checks=[checks.duration("spec.wait")]):
+        await asyncio.sleep(1)
+    assert [one["data"] for one in server.objects(CONFIG_MAPS)] == [{"maxReplicas": "2"}]
+
+
+async def test_an_edited_copy_in_another_namespace(server):
+    """When an edited copy of an object in another namespace is applied, the model's defaults should not be added."""
+    create(server, {})
+    stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
+    data = make("attrs", a=(str, "default"), b=(str, ""))
+    body = {"metadata": {key: stored["metadata"][key] for key in ("name", "namespace", "uid")}, "data": data(b="2")}
+    setup = watching(CONFIG_MAPS, make("attrs", data=(data, REQUIRED)))
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, owned=False), setup)
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "2"}
+
+
+async def test_an_instance_after_a_write_that_the_cache_lacks(server):
+    """When the cache lacks our first patch, a second one should be compared with the response, and add no default."""
+    create(server, {})
+    server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
+    data = make("attrs", a=(str, "default"), b=(str, ""))
+
+    async def act(_, context):
+        with server.drop_events():
+            for value in "23":
+                await context.patch_object(CONFIG_MAPS, "c", {"data": data(b=value)})
+
+    await once(server, act, watching(CONFIG_MAPS, make("attrs", data=(data, REQUIRED))))
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "3"}

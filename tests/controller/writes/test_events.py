@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
+from informer import checks
+from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.testing import faults, match
 from tests.controller.operating import EVENTS, WEBSITES, website
 from tests.controller.writes.stepping import BROKEN, stepping, warnings
+from tests.models.reading import REQUIRED, make
 
 
 @pytest.fixture(autouse=True)
@@ -91,3 +95,48 @@ async def test_events_that_cannot_be_written(server, caplog, answer, cause):
         await step(saying("one", "two"))
     (text,) = warnings(caplog)
     assert text.endswith(cause)
+
+
+async def test_the_content_type_of_a_new_event(server):
+    """When an Event is created, it should be sent as plain JSON, because a real server rejects a POST of a patch."""
+    async with stepping(server) as step:
+        await step(saying("hello"))
+    assert [one.headers["content-type"] for one in server.requests if one.plural == "events"] == ["application/json"]
+
+
+async def quarantined(server, setup=lambda *_: None, **options):
+    """Run an operator until it has reported its only quarantined object, and return that object."""
+    async with stepping(server, setup, **options) as step:
+        await asyncio.sleep(15)
+        (entry,) = step.manager.factory.quarantined()
+    return entry
+
+
+async def test_an_object_that_stays_quarantined(server):
+    """When an object stays quarantined, its Event should be renewed once in half an hour, so that it never expires."""
+    entry = await quarantined(server, checks=[checks.duration("spec.domain")])
+    events = Mock(EventRecorder)
+    reporting = asyncio.create_task(report_unreadable(events, lambda: [entry]))
+    await asyncio.sleep(1795)
+    assert events.record.call_count == 1
+    await asyncio.sleep(1795)
+    assert events.record.call_count == 2
+    reporting.cancel()
+    await asyncio.wait([reporting])
+
+
+async def test_a_problem_without_a_fix_command(server):
+    """When there is no fix command for a quarantined object, the Event should end after the problem."""
+    model = make("attrs", spec=(make("attrs", domian=(str, REQUIRED)), REQUIRED))
+    entry = await quarantined(
+        server, lambda manager, _: manager.factory.informer(WEBSITES, namespace="shop", model=model)
+    )
+    assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
+
+
+async def test_a_fix_command_that_is_too_long(server):
+    """When the fix command would be truncated, the Event should leave it out, since half a command must not be run."""
+    spec = {f"wait{n}": "x" for n in range(7)}
+    server.create(WEBSITES, website("b" * 250, **spec))
+    entry = await quarantined(server, checks=[checks.duration(f"spec.{field}") for field in spec])
+    assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from informer import KubeObject
-from informer.controller.writes.managed_fields import managers_of
+from informer.controller.writes.managed_fields import StepLookup, manager_name, managers_of
 from informer.controller.writes.noop.server_side_apply import fingerprint, is_unchanged, matches_body
 
 
@@ -40,3 +40,34 @@ def test_the_manager_of_a_list_item():
     """When managers own different items of a list, only the manager of the item in question should be named."""
     first, second = (entry(name, {"f:items": {f'k:{{"name":"{name}"}}': {}}}) for name in "ab")
     assert managers_of(obj(first, second, items=[{"name": "a"}, {"name": "b"}]), ("items", 1)) == ["b"]
+
+
+def test_a_zero_that_was_removed():
+    """When a field that we applied as 0 is now absent, the fingerprint should differ."""
+    ours = entry("ours", {"f:replicas": {}})
+    assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, replicas=0), "ours"))
+
+
+def test_a_map_that_the_cache_lacks():
+    """When `managedFields` name keys of a map that the object lacks, it should count as changed, and not raise."""
+    ours = entry("ours", {"f:data": {"f:a": {}}})
+    assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, data={"a": "b"}), "ours"))
+    assert not StepLookup().has_field({}, ("f:data", "f:a"))
+
+
+def test_an_empty_key_of_another_manager():
+    """When another manager changes the key "" of a map that we created, our fields should count as unchanged."""
+    entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
+    before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")
+    assert is_unchanged(obj(*entries, map={"a": 1, "": 2}), "ours", before)
+
+
+def test_null_in_place_of_our_map():
+    """When the body has null where we own the keys of a map, the apply should not be a no-op."""
+    stored = obj(entry("ours", {"f:data": {"f:a": {}}}), data={"a": "b"})
+    assert not matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "data": None})
+
+
+def test_the_longest_manager_name():
+    """When a field manager has the 128 bytes that the server allows, it should keep the name that clusters have stored."""
+    assert manager_name("a" * 63, "b" * 64) == "a" * 63 + "/" + "b" * 64
