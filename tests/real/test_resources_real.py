@@ -9,13 +9,20 @@ from informer.client.discovery import CRDS, Discovery
 from tests.docs.pages import page, tables
 from tests.real.clusters import Cluster
 
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
-@pytest.mark.real
-@pytest.mark.one_client
-async def test_constants_match_discovery(cluster: Cluster, serves_core: bool) -> None:
+
+async def test_constants_match_discovery(core: Cluster) -> None:
     """When a server has a stable built-in kind that can be listed, a constant should describe it, and the reverse."""
-    if not serves_core:
-        pytest.skip("this server has only custom resources")
+    await compare_with_discovery(core)
+
+
+async def test_constants_match_an_old_server(old: Cluster) -> None:
+    """When the server is old, it should serve exactly the constants that the reference lists for its version."""
+    await compare_with_discovery(old)
+
+
+async def compare_with_discovery(cluster: Cluster) -> None:
     preferred, others = await Discovery(await cluster.api_client()).everything()
     custom = {crd["spec"]["group"] for crd in (await cluster.request("GET", CRDS))["items"]}
     served = {
