@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -62,3 +63,37 @@ def test_any_queue(
         assert len(asked) <= (probe_at <= NOW and not in_flight)
     if waiting and not asked and not in_flight:
         assert NOW < min([decision.recheck_at, *decision.due.values()]) < math.inf
+
+
+def waiting_node(name: str, rank: int, state: State = State.WAITING, overdue_at: float = math.inf) -> QueueEntry:
+    """Return the queue entry of a node with one pod."""
+    unused: Any = None
+    pod = PodState(unused, PodRef(name=name, namespace="default", uid=name), unused, state)
+    return QueueEntry.of(NodeState(name, RULES, rank, overdue_at=overdue_at), [pod])
+
+
+def test_a_node_whose_drain_begins_again() -> None:
+    """When a node is forgotten during a step and its new drain joins the queue, it should move to the back."""
+    queue = BudgetQueue()
+    for name, rank in [("n0", 0), ("n1", 1), ("n0", 2)]:
+        queue.put(waiting_node(name, rank))
+    assert list(queue.entries) == ["n1", "n0"]
+
+
+@pytest.mark.parametrize(
+    ("headroom", "state", "overdue_at", "is_idle"),
+    [
+        (0, State.WAITING, math.inf, True),
+        (1, State.WAITING, math.inf, False),
+        (0, State.EVICTING, math.inf, False),
+        (0, State.WAITING, NOW - 1, False),
+    ],
+    ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
+)
+def test_which_decisions_can_be_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
+    """When a pod is chosen or in flight, or a node is skipped, the decision should not be kept for later steps."""
+    queue = BudgetQueue(probe_at=NOW + 20)
+    queue.put(waiting_node("n0", 0, state, overdue_at))
+    budget = Budget("default", "web", None, headroom, spares_unready=False, needs_all=False, healthy=1)
+    decision = decide(queue, budget, NOW)
+    assert (decision.is_idle, decision.recheck_at) == (is_idle, math.inf)  # no pod waits behind another node

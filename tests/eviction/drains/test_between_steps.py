@@ -1,0 +1,500 @@
+"""What a drain does when events, failures and cancellations fall between or into its steps, on the virtual clock."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from eviction import EvictionMetrics, EvictionThrottle, NodeProgress, Requeue, drain
+from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
+from informer.testing import SubresourceCall, faults, match
+from informer.testing.eviction import BUDGETS, budget
+
+from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
+from .test_commands import BROKEN, failure
+from .test_special_cases import damage, drainer_of, evicted_at, times_of
+
+UNTIL_READY = "disruption budget web allows no disruption until another of its pods is ready"
+ITS_TURN = "disruption budget web allows no disruption on this node yet: waits for its turn"
+
+
+def block(server: Simulation) -> None:
+    """Create a PDB for the app "web" that allows no disruption for now, so that no eviction is sent for 30 seconds."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+
+
+def unblock(server: Simulation) -> None:
+    server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
+
+
+# ---------------------------------------------------------------- the queue of a PDB
+
+
+async def test_an_earlier_node_joins_a_queue(server: Simulation, api: Any) -> None:
+    """When an earlier node joins a queue, the node that it displaces should be woken, and only once."""
+    server.nodes(2)
+    block(server)
+    server.pod("n0", "db", stops_after=None)
+    server.pod("n1")
+    woken: list[str] = []
+    async with drainer_of(api, woken) as drainer:
+        for node in ("n0", "n1"):
+            await drainer.step(node)
+        server.pod("n0")
+        await asyncio.sleep(1)
+        woken.clear()
+        for node in ("n0", "n0", "n1"):
+            progress = await drainer.step(node)
+    assert (woken, progress.blocked) == (["n1"], {"default/web-1": ITS_TURN})
+
+
+@pytest.mark.parametrize(("allowed", "reason"), [(0, UNTIL_READY), (1, ITS_TURN)], ids=["blocking", "allowing"])
+async def test_behind_a_node_that_cannot_be_read(server: Simulation, api: Any, allowed: int, reason: str) -> None:
+    """When the first node cannot be read, the next should say that it waits for its turn only if the PDB allows one."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
+    for node in server.nodes(2):
+        server.pod(node)
+    server.faults.add(match("get", NODES, name="n0"), BROKEN)
+    async with drainer_of(api) as drainer:
+        assert not (await drainer.step("n0")).failed
+        assert (await drainer.step("n1")).blocked == {"default/web-1": reason}
+
+
+async def test_a_late_node_with_nothing_to_evict(server: Simulation, api: Any) -> None:
+    """When the first node is read late and its pods are already terminating, the next should go on at that moment."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    server.delete(PODS, server.pod("n0", "db", stops_after=9))
+    later = server.pod("n1")
+    server.faults.add(match("get", NODES, name="n0"), faults.Delay(1.5), times=2)
+    await drain(api, nodes)
+    assert evicted_at(server, later) == 3
+
+
+async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
+    """When a PDB allows a disruption while the first node is being read again, that node should still get it."""
+    block(server)
+    first, _ = map(server.pod, server.nodes(2))
+    woken: list[str] = []
+    async with drainer_of(api, woken) as drainer:
+        for node in ("n0", "n1"):
+            await drainer.step(node)
+        server.report("n0", "Unknown")
+        await asyncio.sleep(0.5)
+        server.faults.add(match("get", NODES), faults.Delay(2))
+        server.later(1, unblock, server)
+        woken_before_eviction: list[str] = []
+        server.faults.add(EVICTION, faults.Delay(1))
+        server.later(2.5, woken_before_eviction.extend, woken)
+        await drainer.step("n0")
+    assert (evicted_at(server, first), set(woken_before_eviction)) == (3.5, {"n0"})
+
+
+async def test_a_wake_during_a_step_that_is_ignored(server: Simulation, api: Any) -> None:
+    """When an operator ignores a wake that came during a step, the next node should not wait for that node later."""
+    block(server)
+    first, second = map(server.pod, server.nodes(2))
+    server.pod("n0", "db")
+    server.evictions.deny("later", when=lambda pod: pod["metadata"]["labels"] == {"app": "db"})
+    server.faults.add(EVICTION, faults.Delay(1))
+    server.later(0.5, lambda: server.edit(first, annotations={"changed": "yes"}))
+    server.later(9.5, unblock, server)
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        for _ in range(12):
+            await drainer.step("n1")
+            await asyncio.sleep(1)
+    assert evicted_at(server, second) == 10
+
+
+async def test_a_budget_that_stops_selecting_a_pod(server: Simulation, api: Any) -> None:
+    """When the selector of a blocking PDB is changed to other pods, the waiting pod should be evicted at once."""
+    block(server)
+    pod = server.pod(*server.nodes(1))
+    server.later(5, server.patch, BUDGETS, "web", {"spec": {"selector": {"matchLabels": {"app": "db"}}}})
+    await drain(api, "n0")
+    assert evicted_at(server, pod) == 5
+
+
+@pytest.mark.parametrize("change", ["is used up", "is edited"])
+async def test_a_cached_status_that_is_wrong(server: Simulation, api: Any, change: str) -> None:
+    """When a PDB rejects what its cached status allows, the report should say whether it lacks a ready pod."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
+    server.pod(*server.nodes(1))
+    server.faults.add(match("watch", BUDGETS), faults.DropEvents(), times=None)
+    server.faults.add(EVICTION, faults.Delay(1))
+    status = {"disruptionsAllowed": 0} if change == "is used up" else {"observedGeneration": 0}
+    server.later(0.5, server.patch, BUDGETS, "web", {"status": status})
+    async with drainer_of(api) as drainer:
+        (reason,) = (await drainer.step("n0")).blocked.values()
+    assert (server.refused, reason == UNTIL_READY) == (1, change == "is used up")
+
+
+async def test_a_disruption_that_someone_else_takes(server: Simulation, api: Any) -> None:
+    """When another client uses up a disruption first, the rejection should not postpone the PDB's next probe."""
+    block(server)
+    server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, faults.Delay(1))
+    server.later(10, unblock, server)
+    server.later(10.5, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 0}})
+    await failure(api, "n0", timeout=50)
+    assert times_of(server, EVICTION) == [10, 30]
+
+
+async def test_a_budget_that_blocks_again(server: Simulation, api: Any) -> None:
+    """When a PDB allows one eviction and then blocks again, the next probe should be a full interval after that."""
+    block(server)
+    for node in server.nodes(1) * 2:
+        server.pod(node)
+    server.later(10, unblock, server)
+    await failure(api, "n0", timeout=50)
+    assert times_of(server, EVICTION) == [10, 40]
+
+
+async def test_a_budget_that_never_blocked(server: Simulation, api: Any) -> None:
+    """When the status of a PDB changes that has allowed disruptions all along, no resume latency should be recorded."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    server.budget("web", 5)
+    for node in server.nodes(1) * 2:
+        server.pod(node)
+    server.faults.add(EVICTION, faults.Delay(1), times=None)
+    await drain(api, "n0", metrics=metrics)
+    assert registry.get_sample_value("eviction_resume_latency_seconds_count") == 0
+
+
+async def test_a_pod_without_a_ready_condition(server: Simulation, api: Any) -> None:
+    """When a blocked pod has no Ready condition, the report should not claim that the pod is not ready."""
+    block(server)
+    server.patch(PODS, server.pod(*server.nodes(1)), {"status": {"conditions": None}})
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0")).blocked == {"default/web-0": UNTIL_READY}
+
+
+# ---------------------------------------------------------------- evictions
+
+
+async def test_errors_whose_messages_differ(server: Simulation, api: Any) -> None:
+    """When each 500 has another message, the report should keep the first, so that it does not change on each retry."""
+    server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, BROKEN)
+    server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "port 4711"), times=None)
+    assert "etcd is away" in str(await failure(api, "n0", timeout=10))
+
+
+async def test_errors_under_two_budgets(server: Simulation, api: Any) -> None:
+    """When a node's evictions fail under two PDBs, each PDB should count as one blocked key."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    server.nodes(1)
+    for app in ("web", "web", "db"):
+        server.budget(app, 2)
+        server.pod("n0", app)
+    server.faults.add(EVICTION, BROKEN, times=None)
+    async with drainer_of(api, metrics=metrics) as drainer:
+        await drainer.step("n0")
+        (gauge,) = (metric for metric in registry.collect() if metric.name == "eviction_blocked_keys")
+    assert sum(sample.value for sample in gauge.samples) == 2
+
+
+async def test_a_step_that_is_cancelled_during_evictions(server: Simulation, api: Any) -> None:
+    """When a step is cancelled with one eviction in flight and one queued, the next step should send both."""
+    server.budget("web", 2)
+    for node in server.nodes(1) * 2:
+        server.pod(node)
+    server.faults.add(EVICTION, faults.NoAnswer())
+    async with drainer_of(api) as drainer:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(drainer.step("n0"), 1)
+        assert sorted((await drainer.step("n0")).evicted) == ["default/web-0", "default/web-1"]
+
+
+async def test_a_pod_that_is_gone_before_the_response(server: Simulation, api: Any) -> None:
+    """When a pod has disappeared by the time that its eviction is confirmed, it should count as evicted."""
+
+    async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
+        response = await server.evictions(call)
+        await asyncio.sleep(3)
+        return response
+
+    server.add_subresource(PODS, "eviction", respond_late)
+    server.pod(*server.nodes(1))
+    assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0",)
+
+
+@pytest.mark.parametrize(("phase", "times"), [("Running", [0, 5]), ("Succeeded", [0, 2, 7])])
+async def test_a_rejected_pod_changes(server: Simulation, api: Any, phase: str, times: list[int]) -> None:
+    """When a rejected pod changes twice, it should be retried early only at the moment at which it finishes."""
+    pod = server.pod(*server.nodes(1))
+    server.evictions.deny("later")
+    server.later(2, lambda: server.edit(pod, phase, annotations={"change": "1"}))
+    server.later(3, lambda: server.edit(pod, annotations={"change": "2"}))
+    await failure(api, "n0", timeout=8)
+    assert times_of(server, EVICTION) == times
+
+
+async def test_a_pod_that_is_replaced_during_its_eviction(server: Simulation, api: Any) -> None:
+    """When an eviction meets a new pod of the same name, the metrics should count the old pod as gone."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    pod = server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, faults.Delay(2))
+    server.later(1, server.remove, pod)
+    server.later(1.5, server.create, PODS, {"metadata": {"name": pod}, "spec": {"nodeName": "elsewhere"}})
+    await drain(api, "n0", metrics=metrics)
+    assert registry.get_sample_value("eviction_attempts_total", {"result": "gone"}) == 1
+
+
+async def test_a_terminating_pod_that_loses_its_labels(server: Simulation, api: Any) -> None:
+    """When a pod that someone else deleted no longer matches `pod_selector`, the drain should still wait for it."""
+    pod = server.pod(*server.nodes(1), stops_after=9)
+    server.delete(PODS, pod)
+    server.later(2, lambda: server.edit(pod, labels={}))
+    await drain(api, "n0", pod_selector="app=web")
+    assert server.elapsed == 9
+
+
+async def test_a_new_pod_that_replaces_nothing(server: Simulation, api: Any) -> None:
+    """When a pod arrives whose workload has had no eviction, it should be evicted without a pause."""
+    server.pod(*server.nodes(1), stops_after=5)
+    server.later(2, server.pod, "n0", "db")
+    await drain(api, "n0")
+    assert evicted_at(server, "db-1") == 2
+
+
+async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, api: Any) -> None:
+    """When listing PDBs fails once, a single node should evict at once, because it competes with no other node."""
+    pod = server.pod(*server.nodes(1))
+    server.faults.add(match("list", BUDGETS), BROKEN)
+    await drain(api, "n0")
+    assert evicted_at(server, pod) == 0
+
+
+# ---------------------------------------------------------------- when the next step is due
+
+
+async def test_a_retry_of_the_budget_watch_that_is_overdue(server: Simulation, api: Any) -> None:
+    """When the retry of the PDB watch became due during a slow step, the next step should come a second later."""
+    server.pod(*server.nodes(1), stops_after=None)
+    server.faults.add(match("list", BUDGETS), BROKEN)
+    server.faults.add(EVICTION, faults.Delay(3))
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0")).requeue == Requeue.after(1)
+
+
+async def test_a_poll_that_fails(server: Simulation, api: Any) -> None:
+    """When a poll fails while all pods wait for their PDB, the step should ask for a retry after a second."""
+    block(server)
+    server.pod(*server.nodes(1))
+    server.forbid(PODS, "watch")
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(2)
+        server.faults.add(match("get", NODES), BROKEN)
+        assert (await drainer.step("n0")).requeue == Requeue.after(1)
+
+
+async def test_polls_beside_a_blocked_pod(server: Simulation, api: Any) -> None:
+    """When pods may not be watched, a terminating pod should be polled for although another pod waits for its PDB."""
+    block(server)
+    server.pod(*server.nodes(1))
+    server.pod("n0", "db")
+    server.forbid(PODS, "watch")
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0")).requeue == Requeue.after(1)
+
+
+# ---------------------------------------------------------------- changes to the node
+
+
+async def test_a_step_for_a_node_that_does_not_exist(api: Any) -> None:
+    """When an operator names a node that has never existed, the first step should fail it."""
+    async with drainer_of(api) as drainer:
+        assert await drainer.step("n9") == NodeProgress("n9", failed=True, problem="the node does not exist")
+
+
+async def test_a_cordon_that_keeps_failing(server: Simulation, api: Any) -> None:
+    """When a drain has no timeout and its cordon keeps failing, it should give up with the attempt after 15 seconds."""
+    server.nodes(1)
+    server.faults.add(match("patch", NODES), BROKEN, times=None)
+    await failure(api, "n0", timeout=None)
+    assert times_of(server, match("patch", NODES)) == [0, 1, 3, 7, 15]
+
+
+async def test_a_node_that_becomes_unreachable(server: Simulation, api: Any) -> None:
+    """When the kubelet stops reporting while a pod terminates, that pod should be unconfirmed, and not also skipped."""
+    server.pod(*server.nodes(1), stops_after=None)
+    server.later(2, server.report, "n0", "Unknown")
+    node = (await drain(api, "n0")).nodes["n0"]
+    assert (node.unconfirmed, node.skipped) == (("default/web-0",), ())
+
+
+async def test_a_heartbeat_between_steps(server: Simulation, api: Any) -> None:
+    """When the node's status changes and the next step comes ten seconds later, the drain should not be forgotten."""
+    server.pod(*server.nodes(1), stops_after=None)
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        server.report("n0", "True")
+        await asyncio.sleep(10)
+        assert (await drainer.step("n0")).evicted == ("default/web-0",)
+
+
+async def test_an_uncordon_without_a_wait_for_volumes(server: Simulation, api: Any) -> None:
+    """When a drain that ignores volumes has its node uncordoned, it should cordon it again at once."""
+    server.pod(*server.nodes(1), stops_after=9)
+    server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    await drain(api, "n0", wait_for_volumes=False)
+    assert times_of(server, match("patch", NODES)) == [0, 2]
+
+
+async def test_a_pod_changes_after_an_uncordon(server: Simulation, api: Any) -> None:
+    """When a tolerating pod changes between an uncordon and the next step, its event should wake the node as usual."""
+    block(server)
+    pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
+    woken: list[str] = []
+    async with drainer_of(api, woken) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(1)
+        server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
+        await asyncio.sleep(1)
+        woken.clear()
+        server.edit(pod, annotations={"changed": "yes"})
+        await asyncio.sleep(1)
+    assert woken == ["n0"]
+
+
+# ---------------------------------------------------------------- pods that tolerate the cordon
+
+
+async def test_a_replica_on_a_node_that_begins_later(server: Simulation, api: Any) -> None:
+    """When a node's drain begins after an eviction elsewhere, its own replica should not pass for the replacement."""
+    nodes = server.nodes(2)
+    for node in nodes:
+        server.pod(node, tolerations=TOLERATES)
+    node = (await drain(api, nodes, parallel=1, keep_one_ready=False)).nodes["n1"]
+    assert (node.evicted, node.left) == (("default/web-1",), ())
+
+
+async def test_a_replica_that_becomes_readable(server: Simulation, api: Any) -> None:
+    """When an undecodable replica is repaired after an eviction, it should not pass for the replacement."""
+    server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
+    name = server.pod("n0", tolerations=TOLERATES)
+    intact = server.get(PODS, name)
+    damage(server, name)
+    server.later(2, server.store, intact)
+    node = (await drain(api, "n0")).nodes["n0"]
+    assert (node.evicted, node.left) == (("default/web-0", "default/web-1"), ())
+
+
+async def test_a_new_pod_that_only_a_list_shows(server: Simulation, api: Any) -> None:
+    """When a list shows a new tolerating pod that replaces no evicted pod, it should be evicted."""
+    server.pod(*server.nodes(1), stops_after=5)
+    server.forbid(PODS, "watch")
+    server.later(1.5, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
+    assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
+
+
+async def test_replacements_of_many_workloads(server: Simulation, api: Any) -> None:
+    """When the pods of several StatefulSets return one after another, each should be recognized as a replacement."""
+    server.nodes(1)
+    for number in range(8):
+        server.pod(
+            "n0", f"db{number}", owner="StatefulSet", stops_after=8 - number, comes_back=True, tolerations=TOLERATES
+        )
+    server.pod("n0", stops_after=9)
+    node = (await drain(api, "n0", timeout=30)).nodes["n0"]
+    assert (len(node.evicted), len(node.left)) == (9, 8)
+
+
+# ---------------------------------------------------------------- the last ready pod
+
+
+@pytest.mark.parametrize(("phase", "seconds"), [("Running", 11), ("Succeeded", 0)])
+async def test_a_replica_that_someone_else_deleted(server: Simulation, api: Any, phase: str, seconds: int) -> None:
+    """When the other replica was already terminating, the last one should wait for it, unless it had finished."""
+    nodes = server.nodes(2)
+    other, last = (server.pod(node, stops_after=9) for node in nodes)
+    server.edit(other, phase)
+    server.delete(PODS, other)
+    await drain(api, nodes)
+    assert evicted_at(server, last) == seconds
+
+
+async def test_a_replica_on_a_forgotten_node(server: Simulation, api: Any) -> None:
+    """When an operator gives up a node whose replica is still terminating, the last ready pod should still wait."""
+    for node in server.nodes(2):
+        server.pod(node, stops_after=9)
+    async with drainer_of(api, keep_one_ready=True) as drainer:
+        await drainer.step("n0")
+        drainer.forget("n0")
+        assert "the last ready pod" in (await drainer.step("n1")).blocked["default/web-1"]
+
+
+async def test_a_replica_whose_eviction_is_slow(server: Simulation, api: Any) -> None:
+    """When the other replica's eviction is in flight for longer than a grace period, the last one should wait on."""
+    nodes = server.nodes(2)
+    first, last = map(server.pod, nodes)
+    server.faults.add(match("create", name=first), faults.Delay(35))
+    await drain(api, nodes, request_timeout=60)
+    assert evicted_at(server, last) == 37.5
+
+
+@pytest.mark.parametrize(("pause", "lists"), [(60, 1), (700, 0)])
+async def test_an_evicted_replica_is_forgotten(server: Simulation, api: Any, pause: int, lists: int) -> None:
+    """When a replica left more than ten minutes ago, an operator should no longer look for its replacement."""
+    for node in server.nodes(3)[:2]:
+        server.pod(node)
+    async with drainer_of(api, keep_one_ready=True) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(1)
+        assert (await drainer.step("n0")).done
+        await asyncio.sleep(pause)
+        assert (await drainer.step("n2")).done  # old replicas are dropped when the drain of any node ends
+        assert (await drainer.step("n1")).evicted == ("default/web-1",)
+    assert sum(bool(request.query.get("labelSelector")) for request in server.lists(PODS)) == lists
+
+
+# ---------------------------------------------------------------- volumes
+
+
+async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) -> None:
+    """When a read finds a pod that is still terminating, it should not list the VolumeAttachments yet."""
+    server.pod(*server.nodes(1), stops_after=40)
+    await drain(api, "n0")
+    assert times_of(server, match("list", ATTACHMENTS)) == [40]
+
+
+@pytest.mark.parametrize("uncordoned", [False, True])
+async def test_a_read_that_fails_while_a_volume_detaches(server: Simulation, api: Any, uncordoned: bool) -> None:
+    """When a read of an empty node fails, the node should still count as empty, unless it has been uncordoned."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    async with drainer_of(api) as drainer:
+        for pause in (1, 2):
+            await drainer.step("n0")
+            await asyncio.sleep(pause)
+        if uncordoned:
+            server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
+            await asyncio.sleep(1)
+        server.faults.add(match("get", NODES), BROKEN)
+        progress = await drainer.step("n0")
+    assert (progress.detaching, progress.requeue) == (not uncordoned, Requeue.after(1))
+
+
+async def test_volumes_that_cannot_be_checked(server: Simulation, api: Any) -> None:
+    """When VolumeAttachments can never be listed, the report should name the volumes in the node's status."""
+    server.nodes(1)
+    server.attach("n0", "disk", 0)
+    server.faults.add(match("list", ATTACHMENTS), BROKEN, times=None)
+    assert (await drain(api, "n0", volume_timeout=5)).nodes["n0"].volumes == ("kubernetes.io/csi/disk.test^disk",)
+
+
+async def test_several_claims_that_cannot_be_read(server: Simulation, api: Any) -> None:
+    """When two pods stay and their claims may not be read, the drain should wait for neither of their volumes."""
+    for node in server.nodes(1) * 2:
+        server.pod(node, "agent", owner="DaemonSet", detaches_after=1)
+    server.forbid(CLAIMS, "get")
+    await drain(api, "n0")
+    assert server.elapsed == 0
