@@ -1,12 +1,15 @@
-"""How `NodeState` merges a list with watch events. It needs no loop and no server."""
+"""How `NodeState` merges lists and events, and what it shares with other drains. It needs no loop and no server."""
 
 from __future__ import annotations
+
+import math
 
 import msgspec
 import pytest
 
 from eviction.drains.decide.node_state import NodeState
 from eviction.drains.decide.options import DrainOptions
+from eviction.drains.decide.replicas import ReplicaTracker
 from eviction.drains.objects import Node, Pod, PodList
 
 OPTIONS = DrainOptions.from_arguments(
@@ -22,6 +25,12 @@ OPTIONS = DrainOptions.from_arguments(
     disable_eviction=False,
     strict=False,
 )
+NODE = msgspec.convert({"metadata": {"name": "n0", "uid": "n0"}}, Node)
+
+
+def pod_at(version: str) -> Pod:
+    metadata = {"name": "web", "namespace": "default", "uid": "web", "resourceVersion": version}
+    return msgspec.convert({"metadata": metadata, "spec": {"nodeName": "n0"}}, Pod)
 
 
 @pytest.mark.parametrize(
@@ -31,8 +40,31 @@ OPTIONS = DrainOptions.from_arguments(
 def test_an_event_after_a_list(listed: str, event: str, is_applied: bool) -> None:
     """When an event follows a list, it should be ignored only if both versions are numbers and it is not newer."""
     state = NodeState("n0", OPTIONS)
-    node = msgspec.convert({"metadata": {"name": "n0", "uid": "n0"}}, Node)
-    state.on_list(node, PodList([], {}, listed), 0, server_ahead_seconds=0)
-    metadata = {"name": "web", "namespace": "default", "uid": "web", "resourceVersion": event}
-    state.on_event(msgspec.convert({"metadata": metadata, "spec": {"nodeName": "n0"}}, Pod), 1, deleted=False)
+    state.on_list(NODE, PodList([], {}, listed), 0, server_ahead_seconds=0)
+    state.on_event(pod_at(event), 1, deleted=False)
     assert bool(state.pending()) is is_applied
+
+
+def test_a_pod_that_only_a_forgotten_drain_knows() -> None:
+    """When a node's new drain no longer lists a pod, a step of its forgotten drain should not take that pod for new."""
+    forgotten = NodeState("n0", OPTIONS)
+    forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)
+    current = NodeState("n0", OPTIONS, returning_pods=forgotten.returning_pods)
+    current.on_list(NODE, PodList([], {}, "2"), 1, server_ahead_seconds=0)
+    assert forgotten.returning_pods.arrived_at(*forgotten.pending()) == -math.inf
+
+
+def test_many_drains_that_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a drain ends every minute, the replicas of all nodes should be scanned only about every ten minutes."""
+    sweeps: list[float] = []
+    sweep = ReplicaTracker._sweep
+
+    def record(tracker: ReplicaTracker, now: float) -> None:
+        sweeps.append(now)
+        sweep(tracker, now)
+
+    monkeypatch.setattr(ReplicaTracker, "_sweep", record)
+    replicas = ReplicaTracker()
+    for minute in range(15):
+        NodeState(f"n{minute}", OPTIONS, replicas=replicas).close(60 * minute)
+    assert len(sweeps) == 2
