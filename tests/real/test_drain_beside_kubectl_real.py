@@ -30,8 +30,11 @@ SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("INFORMER_FAULT_EXAMPL
 SCENES_AT_ONCE = 6
 KUBECTL_SECONDS = 17
 """For each node: four attempts. If a busy machine makes kubectl miss that, less is asked of our command, and never more."""
-OUR_SECONDS = 85
-"""Only a failure takes so long: in a scene that cannot be drained, our command is stopped once it has got as far as kubectl."""
+OUR_SECONDS = 110
+"""Only a failure takes so long: in a scene that cannot be drained, our command is stopped once it has got as far as kubectl.
+
+This also limits `keep_one_ready`, which reserves 80 s on a node with a critical pod, and so waits for 30 s at most there.
+"""
 
 KNOWN = {
     "a protected pod that came after an earlier cordon": Scene(
@@ -40,6 +43,9 @@ KNOWN = {
     "a budget that goes with a critical pod": Scene((App(budget="storage"), App(critical=True))),
     "a critical pod beside a closed budget": Scene((App(budget="closed"), App(critical=True))),
     "two replicas without a budget": Scene((App(on=(0, 1)),), nodes=2),
+    "two replicas beside critical pods": Scene(
+        (App(on=(0, 1)), App("bare", on=(0,), critical=True), App("bare", on=(1,), critical=True)), nodes=2
+    ),
     "an hour of grace": Scene((App(first="slow"),), flags=(*USUAL_FLAGS, "--grace-period=20")),
     "only the rights of kubectl": Scene(
         (App(on=(0, 0, 0, 0), budget="one"),), flags=("--timeout=60s",), few_rights=True

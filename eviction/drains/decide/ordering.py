@@ -18,6 +18,11 @@ from informer.core.timers import EARLY
 
 _REMOVAL_SECONDS: Final = 5.0
 """The time to allow after a grace period for the kubelet to kill and remove a pod, and for the drain to notice."""
+_OVERRUN_SHARE: Final = 0.5
+"""The share of its grace period by which a pod is assumed to outlast it, as long as nothing better is known.
+
+A larger share would prevent more timeouts, but would leave `keep_one_ready` no time at all under common timeouts.
+"""
 _STALLED_SECONDS: Final = 600.0
 """Without a deadline, critical pods stop waiting when no pod on their node has been evicted for this long."""
 
@@ -56,13 +61,13 @@ def critical_wait_ends_at(state: NodeState, now: float) -> float:
 def latest_eviction_time(state: NodeState, pod: PodState) -> float:
     """Return until when `keep_one_ready` may hold a pod back without making the drain miss its deadline."""
     grace_seconds = state.options.grace_seconds(pod.pod)
+    reserved_seconds = grace_seconds + _REMOVAL_SECONDS
+    if not state.replicas.others_left_on_time(pod, _REMOVAL_SECONDS):
+        # Pods often outlast their grace period, for example while volumes are unmounted. Allow for that until the other
+        # replicas have shown that this workload terminates on time.
+        reserved_seconds += grace_seconds * _OVERRUN_SHARE
     if pod.order is Order.ORDINARY:
         # Critical and last pods wait for this pod, so their grace periods have to fit in after its own.
         successors = [other for other in state.pending() if other.order is not Order.ORDINARY]
-        grace_seconds += max((state.options.grace_seconds(other.pod) for other in successors), default=0)
-
-    if state.replicas.others_left_on_time(pod, _REMOVAL_SECONDS):
-        return state.deadline_at - grace_seconds - _REMOVAL_SECONDS
-    # Pods often outlast their grace period, for example while volumes are unmounted. Until the other replicas have
-    # shown that this workload terminates on time, allow twice as long.
-    return state.deadline_at - grace_seconds - max(grace_seconds, _REMOVAL_SECONDS)
+        reserved_seconds += max((state.options.grace_seconds(other.pod) for other in successors), default=0)
+    return state.deadline_at - reserved_seconds

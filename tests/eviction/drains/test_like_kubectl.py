@@ -185,7 +185,7 @@ async def test_one_replica_stays_ready(
         (("", None), {}, 12),
         (("spare", None), {}, 72),
         (("spare", None), {"timeout": 100}, 50),
-        (None, {"timeout": 2 * GRACE + 4}, 4),
+        (None, {"timeout": 1.5 * GRACE + 9}, 4),
         (None, {"keep_one_ready": False}, 0),
     ],
     ids=["none", "no place", "never ready", "half the timeout", "time for the grace period", "turned off"],
@@ -206,17 +206,23 @@ async def test_a_replacement_that_does_not_come(
     ("grace", "stops_after", "options", "asked_at"),
     [
         (30, 15, {"timeout": 20}, 0),
-        (30, 30, {"timeout": 75}, 15),
-        (120, 110, {"timeout": 315}, 75),
+        (30, 30, {"timeout": 65}, 15),
+        (120, 110, {"timeout": 260}, 75),
         (120, 10, {"timeout": 25, "grace_period": 10}, 5),
-        (30, 30, {"timeout": 135, "last": "app=storage"}, 15),
+        (30, 30, {"timeout": 95, "last": "app=storage"}, 15),
     ],
-    ids=["less than the grace period", "over twice that", "a long grace period", "that of the drain", "a pod after it"],
+    ids=[
+        "less than the grace period",
+        "about twice that",
+        "a long grace period",
+        "that of the drain",
+        "a pod after it",
+    ],
 )
 async def test_a_tight_timeout(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
-    """When the timeout is tight, the last replica should go while twice its grace period is left."""
+    """When the timeout is tight, the last replica should go while there is time to outlast its grace period."""
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=moves_to, grace=grace, terminationGracePeriodSeconds=grace)
     if "last" in options:
@@ -226,7 +232,8 @@ async def test_a_tight_timeout(
 
 
 @pytest.mark.parametrize(
-    ("grace", "stops_after", "limit", "asked_at"), [(30, 36, 60, 0), (30, 45, 90, 30), (30, 38, 80, 20), (1, 5, 8, 2)]
+    ("grace", "stops_after", "limit", "asked_at"),
+    [(30, 36, 60, 10), (30, 45, 90, 40), (30, 38, 80, 30), (1, 5, 8, 1.5)],
 )
 async def test_pods_that_outlast_their_grace_period(
     server: Simulation,
@@ -246,15 +253,29 @@ async def test_pods_that_outlast_their_grace_period(
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
 
 
-@pytest.mark.parametrize(("stops_after", "asked_at"), [(35, 55), (36, 50)], ids=["on time", "late"])
+@pytest.mark.parametrize(("stops_after", "asked_at"), [(35, 45), (36, 40)], ids=["on time", "late"])
 async def test_the_other_replica_shows_how_long_pods_need(
     server: Simulation, api: Any, stops_after: int, asked_at: int
 ) -> None:
     """When the other replica has left within five seconds after its grace period, less time should be reserved."""
     for name in server.nodes(2):
         server.pod(name, stops_after=stops_after, moves_to=("spare", 300))
-    await drain(api, ["n0", "n1"], timeout=110)
+    await drain(api, ["n0", "n1"], timeout=90)
     assert [at for at, _ in server.asked] == [0, pytest.approx(asked_at)]
+
+
+@pytest.mark.parametrize(("limit", "has_critical_pods"), [(60, False), (90, True), (120, True)])
+async def test_a_quick_replacement_under_a_short_timeout(
+    server: Simulation, api: Any, limit: int, has_critical_pods: bool
+) -> None:
+    """When the timeout is short but the replacement is ready within seconds, the app should keep a ready pod."""
+    nodes, ready = server.nodes(2), fewest_ready(server, "web")
+    for name in nodes:
+        server.pod(name, stops_after=10, moves_to=("spare", 3))
+        if has_critical_pods:
+            server.pod(name, f"dns-{name}", **CRITICAL)
+    await drain(api, nodes, timeout=limit)
+    assert min(ready) == 1
 
 
 async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
