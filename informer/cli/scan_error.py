@@ -161,14 +161,18 @@ class _Search:
 
     async def _plan(self, errors: Sequence[Clues]) -> Plan:
         resource = self.options.resource and await resolve(self._api, self.options.resource, server=self.cluster)
-        if resource and all(is_named(resource, clues) for clues in errors):
+        if resource:
+            # The user's RESOURCE outweighs any other kind that a record only mentions.
             kind = Kind(resource.group, resource.version, resource.plural, resource.kind, resource.namespaced)
             self.errors = mentions.resolve(errors, [kind])
-            return Plan.for_resource(self.errors, resource, ())
+            if all(is_named(resource, clues) for clues in errors):
+                return Plan.for_resource(self.errors, resource, ())
         discovery = Discovery(self._api)
         kinds = [kind for kinds in await discovery.everything() for kind in kinds if "list" in kind.verbs]
+        if resource:
+            return Plan.for_resource(self.errors, resource, kinds)
         self.errors = mentions.resolve(errors, kinds)
-        plan = Plan.for_resource(self.errors, resource, kinds) if resource else Plan.for_cluster(self.errors, kinds)
+        plan = Plan.for_cluster(errors, kinds)
         if plan.everywhere:
             self.not_listed |= {group: explain(error, self.cluster) for group, error in discovery.failures.items()}
         return plan

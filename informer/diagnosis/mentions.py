@@ -39,13 +39,18 @@ def resolve(errors: Iterable[Clues], kinds: Sequence[Kind]) -> list[Clues]:
     """Return the errors with the kinds that their records mention. An error logged for two kinds becomes two errors."""
     resolved: list[Clues] = []
     for clues in errors:
-        named = [found for words in clues.mentions if (found := _with_kind(clues, words, kinds))]
+        named = with_mentioned_kinds(clues, kinds)
         if clues.kind or not named:
             named.insert(0, clues)
         for one in named:
             if not any(known == one and known.controller == one.controller for known in resolved):
                 resolved.append(one)
     return resolved
+
+
+def with_mentioned_kinds(clues: Clues, kinds: Sequence[Kind]) -> list[Clues]:
+    """Return a copy of the error for each of its records that mentions a kind, with that kind filled in."""
+    return [found for words in clues.mentions if (found := _with_kind(clues, words, kinds))]
 
 
 def _with_kind(clues: Clues, words: frozenset[str], kinds: Sequence[Kind]) -> Clues | None:

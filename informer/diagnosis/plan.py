@@ -8,6 +8,7 @@ from attrs import Factory, define
 
 from informer.client.discovery import Kind
 from informer.core.resource import Resource, built_in_kind
+from informer.diagnosis import mentions
 from informer.diagnosis.clues import Clues
 from informer.diagnosis.evidence import About
 
@@ -34,6 +35,9 @@ class Plan:
 
         If the error names no kind, assign it to all custom resources. Do the same if the cluster lacks the kind,
         because a Go type may be named differently from its kind.
+
+        A kind that the log record only mentions is searched in addition and never instead, because the record may
+        mention it for another reason, as in `cannot create deployments.apps: <the error>`.
         """
         plan = cls()
         for clues in errors:
@@ -43,10 +47,11 @@ class Plan:
                 hinted = _called(kinds, "" if clues.kind else clues.controller or _kind_of_struct(clues))
                 other = About.ANOTHER_KIND if clues.kind else About.ANY_KIND
                 places = {one: hinted.get(one, other) for one in _resources(kinds) if not built_in_kind(one)}
-                if clues.mentions and clues.controller:  # The record has a bare plural, which may be a built-in.
-                    places |= hinted
                 if (name := clues.kind or clues.controller) and not hinted and name not in plan.missing:
                     plan.missing.append(name)
+            for resource, about in _mentioned(clues, kinds).items():
+                if places.get(resource) is not About.THIS_KIND:
+                    places[resource] = about
             for resource, about in places.items():
                 plan.errors.setdefault(resource, []).append((clues, about))
         return plan
@@ -74,6 +79,14 @@ def _called(kinds: Sequence[Kind], name: str, version: str = "", group: str = ""
     exact = [kind for kind in named if version in {"", kind.version}]
     resources = _resources(exact or named)
     return dict.fromkeys(resources, About.THIS_KIND if len(resources) == 1 and (exact or group) else About.THIS_NAME)
+
+
+def _mentioned(clues: Clues, kinds: Sequence[Kind]) -> dict[Resource, About]:
+    """Return the resources that the log records of an error mention outside the error message."""
+    resources: dict[Resource, About] = {}
+    for named in mentions.with_mentioned_kinds(clues, kinds):
+        resources |= _called(kinds, named.kind or named.controller, group=named.group)
+    return resources
 
 
 def _kind_of_struct(clues: Clues) -> str:

@@ -99,6 +99,38 @@ async def test_a_built_in_kind(server: FakeApiServer, cli: Cli, before: str) -> 
     assert fields(report["bad"] + report["possible"]) == ["bad spec.volumes[0].projected.sources"]
 
 
+REPLICAS = "json: cannot unmarshal string into Go struct field NodePoolSpec.spec.replicas of type int32"
+
+
+@pytest.mark.parametrize(
+    "before",
+    [
+        'WARN response {"kind":"PodList","items":[]}\nERROR',
+        "ERROR cannot create shops.shop.test for the pool:",
+        "ERROR pods:",
+        "ERROR resource=shops",
+    ],
+)
+async def test_a_record_that_mentions_an_unrelated_kind(server: FakeApiServer, cli: Cli, before: str) -> None:
+    """When a record mentions a kind that is not the cause, it should still find the object that the error leads to."""
+    create(server, "bad", {"replicas": "3"})
+    outcome = await cli("scan", "--error", f"{before} {REPLICAS}", "-o", "json")
+    assert (outcome.code, fields(outcome.json["bad"])) == (1, ["bad spec.replicas"])
+
+
+async def test_a_mention_does_not_overrule_the_resource(cli: Cli) -> None:
+    """When the user names the resource, it should trust that over a mention, whatever other errors the log has."""
+    log = f"ERROR cannot create shops.shop.test: {WEEK}\nERROR failed to list *v1.Shop: illegal base64 data"
+    assert await scan(cli, log, "nodepools") == ([None, "Shop"], ["pool spec.timeout"])
+
+
+async def test_a_mention_does_not_weaken_the_kind(server: FakeApiServer, cli: Cli) -> None:
+    """When an error names its group, and its repeat mentions a list kind of two groups, it should stay certain."""
+    server.add_resource(Resource("other.test", "v1", "shops", kind="Shop"))
+    log = f"ERROR failed to list shop.test/v1, Kind=Shop: {WEEK}\nERROR ShopList: {WEEK}"
+    assert (await scan(cli, log))[1] == ["shop spec.timeout"]
+
+
 KOTLIN = (
     "Instantiation of [simple type, class a.NodePoolSpec] value failed for JSON property zones due to missing"
     " (therefore NULL) value for creator parameter zones which is a non-nullable type\n at [Source: UNKNOWN]"
