@@ -101,7 +101,7 @@ _JACKSON: Sequence[Row] = (
     Row("Unrecognized field", rf'Unrecognized field "{_NAME}"(?: \(class (?P<struct>[\w.$]{{1,300}})\))?', Clues("absent")),
     Row("creator property", rf"Missing required creator property '{_NAME}'", Clues("required")),
     Row("for JSON property", r"value failed for JSON property (?P<name>[\w$./-]{1,300}?) due to missing", Clues("required", "null")),
-    Row("missing type id property", rf"missing type id property '{_NAME}'", Clues("required")),
+    Row("missing type id property", rf"missing type id property '{_NAME}'", Clues("required", "null")),
     Row("resolve type id", r"resolve type id '(?P<bare>[^'\n]{0,200})'(?:[^=\n]{0,400}known type ids = \[(?P<words>[^\]]{1,2000})\])?", Clues("enum", "string")),
     Row("No enum constant", r"No enum constant (?P<wanted>[\w.$]{1,300})\.(?P<bare>[\w-]{1,200})(?=\s+\S|[\\\"])", _ENUM),
     Row("reference chain", "through reference chain"),

@@ -10,7 +10,7 @@ import pytest
 from informer import Resource
 from informer.testing import FakeApiServer
 from tests.cli.conftest import CRDS, Cli, nodepools_crd
-from tests.cli.test_scan_error import SHOPS, TEXT, WEEK, create, fields
+from tests.cli.test_scan_error import SHOPS, TEXT, WEEK, create, fields, java
 from tests.support import PODS
 
 pytestmark = pytest.mark.usefixtures("kubeconfig")
@@ -159,3 +159,13 @@ async def test_a_missing_field_that_the_crd_requires(server: FakeApiServer, cli:
     create(server, "good", {"placement": {"zones": ["a"]}})
     create(server, "bad", {"placement": {}})
     assert await scan(cli, KOTLIN) == (["NodePool"], ["bad spec.placement.zones"])
+
+
+@pytest.mark.parametrize("auth", [{}, {"type": None}])
+async def test_a_missing_type_id(server: FakeApiServer, cli: Cli, auth: Any) -> None:
+    """When Jackson reports a missing type id, it should list the objects in which that field is absent or null."""
+    create(server, "good", {"auth": {"type": "tls"}})
+    create(server, "bad", {"auth": auth})
+    log = java("Could not resolve subtype of [simple type, class a.Auth]: missing type id property 'type'", '"auth"')
+    report = (await cli("scan", "--error", log, "-o", "json")).json
+    assert fields(report["possible"]) == ["bad spec.auth.type"]

@@ -76,7 +76,7 @@ ERRORS: list[tuple[str, Clues]] = [
     ('Unrecognized field "size" (class a.ShopSpec), not marked as ignorable' + CHAIN, Clues("absent", **JAVA)),
     ("Missing required creator property 'size' (index 0)" + CHAIN, Clues("required", **JAVA)),
     ("Instantiation of [simple type, class a.ShopSpec] value failed for JSON property size due to missing (therefore NULL) value for creator parameter size" + CHAIN, Clues("required", "null", **JAVA)),
-    ("Could not resolve subtype of [simple type, class a.ShopSpec]: missing type id property 'size'" + CHAIN, Clues("required", **JAVA)),
+    ("Could not resolve subtype of [simple type, class a.ShopSpec]: missing type id property 'size'" + CHAIN, Clues("required", "null", **JAVA)),
     ("Could not resolve type id 'big' as a subtype of `a.Size`: known type ids = [s, l] (for POJO property)", Clues("enum", "string", "big", words=("s", "l"))),
     ("problem: No enum constant a.Size.big" + CHAIN, Clues("enum", "string", "big", **JAVA)),
     ("Cannot construct instance of `a.Size`, problem: too large" + CHAIN, Clues(**JAVA)),
