@@ -13,15 +13,12 @@ from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, make
 
 
-async def reconciled(server, model: type, spec: Any, act, status: Any = None) -> dict[str, Any]:
-    """Create a Website with this spec, await `act(instance, context)` once, and return the stored object."""
-    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
-    if status:
-        server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
+async def run(server, model: type, act) -> dict[str, Any]:
+    """Await `act(instance, context)` once for the Website `shop/a`, and return the stored object."""
     done = asyncio.get_running_loop().create_future()
 
     async def reconcile(site, context):
-        if not done.done():
+        if context.object.name == "a" and not done.done():
             try:
                 done.set_result(await act(site, context))
             except Exception as error:
@@ -38,6 +35,14 @@ async def reconciled(server, model: type, spec: Any, act, status: Any = None) ->
             await manager.stop()
             await running
     return server.get(WEBSITES, "a", namespace="shop")
+
+
+async def reconciled(server, model: type, spec: Any, act, status: Any = None) -> dict[str, Any]:
+    """Create that Website with this spec and status, and then `run` the function for it."""
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": spec})
+    if status:
+        server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
+    return await run(server, model, act)
 
 
 async def written_back(server, spec_class: type, spec: Any, change, call: str = "patch") -> Any:

@@ -16,8 +16,9 @@ import pytest
 from informer import Duration, Metadata, checks
 from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, once, website
 from tests.controller.writes.stepping import is_write, stepping, warnings
-from tests.controller.writes.test_instances import OWNER, create, replaced, run
+from tests.controller.writes.test_instances import OWNER, create, replaced
 from tests.models.reading import REQUIRED, make
+from tests.models.writing import run
 from tests.support import PODS
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)

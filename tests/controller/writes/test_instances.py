@@ -12,12 +12,11 @@ from typing import Annotated, Any, Literal
 import attrs
 import msgspec
 import pytest
-from prometheus_client import CollectorRegistry
 
-from informer import InformerOptions, Metadata
-from informer.controller import Manager
+from informer import Metadata
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, once, website, writes
 from tests.models.reading import REQUIRED, each_library, make
+from tests.models.writing import run
 
 OWNER = {"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "1", "blockOwnerDeletion": True}
 KEPT = {"finalizers": ["a.test/f"], "annotations": {"a": "b"}, "ownerReferences": [OWNER]}
@@ -28,31 +27,6 @@ PROXY = {"name": "proxy", "image": "proxy:1", "args": ["--proxy"]}
 @pytest.fixture
 def pydantic() -> Any:
     return pytest.importorskip("pydantic")
-
-
-async def run(server, model, act, name="a") -> dict[str, Any]:
-    """The website after a function has run for it once, in a controller with that model."""
-    done = asyncio.get_running_loop().create_future()
-
-    async def reconcile(site, context):
-        if context.object.name == name and not done.done():
-            try:
-                await act(site, context)
-                done.set_result(None)
-            except Exception as error:
-                done.set_exception(error)
-
-    options = InformerOptions(registry=CollectorRegistry())
-    settings = {"leader_election": False, "port": None, "handle_signals": False, "options": options}
-    async with server.api_client() as api, Manager("websites", api=api, **settings) as manager:
-        manager.controller(manager.factory.informer(WEBSITES, model=model), reconcile)
-        running = asyncio.create_task(manager.run())
-        try:
-            await asyncio.wait_for(done, 60)
-        finally:
-            await manager.stop()
-            await running
-    return server.get(WEBSITES, name, namespace="shop")
 
 
 def create(server, spec: dict[str, Any], **metadata: Any) -> None:

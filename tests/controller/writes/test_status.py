@@ -11,8 +11,8 @@ from informer import ApiError, Resource
 from informer.controller import Condition
 from tests.controller.operating import WEBSITES, once, owning, website
 from tests.controller.writes.stepping import before_writes, stepping, warnings
-from tests.controller.writes.test_instances import run
 from tests.models.reading import make
+from tests.models.writing import run
 
 POOLS = Resource("example.test", "v1", "pools", kind="Pool")
 READY = Condition("Ready", True, "Fine")
