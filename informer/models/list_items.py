@@ -41,19 +41,34 @@ def pair_with_stored(read: Sequence[Any], stored: Sequence[Any]) -> list[tuple[A
     The order is usually the same, but a set or a validator may have reordered or filtered the items.
     """
     stored_index = pair_items(read, stored)
-    if len(read) == len(stored) and _kept_its_order(read, stored, stored_index):
-        # Scalars that differ may be two formats of one value or two different values, so they are not paired.
-        stored_index = {
-            n: n for n, item in enumerate(read) if isinstance(item, dict | list) or json_equal(item, stored[n])
-        }
+    if len(read) == len(stored):
+        stored_index = _pair_unfiltered(read, stored, stored_index)
     return [(item, stored[stored_index[n]] if n in stored_index else None) for n, item in enumerate(read)]
 
 
-def _kept_its_order(read: Sequence[Any], stored: Sequence[Any], stored_index: Mapping[int, int]) -> bool:
-    """Return whether pairing by index explains the read items at least as well as `stored_index` does."""
-    unpaired = iter(sorted({*range(len(stored))} - {*stored_index.values()}))
-    reordered = [stored[stored_index[n] if n in stored_index else next(unpaired)] for n in range(len(read))]
-    return _count_conflicts(read, stored) <= _count_conflicts(read, reordered)
+def _pair_unfiltered(read: Sequence[Any], stored: Sequence[Any], recognized: dict[int, int]) -> dict[int, int]:
+    """Pair two lists of the same length by index, unless the `recognized` pairs show that the items were reordered."""
+    unpaired_read = [n for n in range(len(read)) if n not in recognized]
+    unpaired_stored = sorted({*range(len(stored))} - {*recognized.values()})
+    remaining = dict(zip(unpaired_read, unpaired_stored, strict=True))
+    reordered = [stored[m] for _, m in sorted((recognized | remaining).items())]
+    if _mismatch(read, stored) <= _mismatch(read, reordered):
+        return {n: n for n, item in enumerate(read) if _may_be_read_from(item, stored[n])}
+
+    # An item whose fields are all None cannot be recognized, and neither can duplicates. If the remaining items are all
+    # equal, the model cannot tell them apart either, so they can take the remaining stored items in order.
+    are_interchangeable = all(json_equal(read[n], read[unpaired_read[0]]) for n in unpaired_read)
+    if not are_interchangeable:
+        return recognized
+    return recognized | {n: m for n, m in remaining.items() if all(_compare(read[n], stored[m]))}
+
+
+def _may_be_read_from(item: Any, stored_item: Any) -> bool:
+    """Return whether it is safe to assume that an item was read from the stored item at its index."""
+    if isinstance(item, dict):
+        return isinstance(stored_item, dict)  # if it was parsed from a string, nothing shows from which one
+    # Scalars that differ may be two formats of one value or two different values, so they are not paired.
+    return isinstance(item, list) or json_equal(item, stored_item)
 
 
 def pair_items(new: Sequence[Any], old: Sequence[Any]) -> dict[int, int]:
@@ -187,8 +202,13 @@ def _scalars(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
         yield path, value
 
 
-def _count_conflicts(one: Sequence[Any], other: Sequence[Any]) -> int:
-    return sum(not is_equal for pair in zip(one, other, strict=True) for is_equal in _compare(*pair))
+def _mismatch(one: Sequence[Any], other: Sequence[Any]) -> tuple[int, int]:
+    """Rank how badly two lists match by index: by the most conflicting values, and then by the fewest equal values.
+
+    The equal values decide for items that differ only in whether a field is set, because those never conflict.
+    """
+    results = [is_equal for pair in zip(one, other, strict=True) for is_equal in _compare(*pair)]
+    return results.count(False), -results.count(True)
 
 
 def _compare(one: Any, other: Any) -> Iterator[bool]:

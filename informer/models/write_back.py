@@ -87,12 +87,12 @@ class WriteBack:
         `compare` is true inside an instance that has a counterpart in `read`. Outside instances, the caller's own dicts
         and lists are sent as they are.
         """
+        if compare and _can_send_stored(at):
+            return at.stored  # keeps the server's format, such as `60s`, or a string that was converted to a dict
         if isinstance(at.written, dict):
             if mode is WriteMode.CHANGES and at.path == ("status",):
                 mode = WriteMode.MERGE  # a controller owns its status, so the defaults in it are written too
             return self._object(_with_stored_map_keys(at), mode, compare=compare)
-        if compare and _can_send_stored(at):
-            return at.stored  # keeps the server's format, such as `60s`
         if isinstance(at.written, list):
             return self._list(at, mode, compare=compare)
         if compare and _is_micro_time(at.stored):
@@ -226,6 +226,8 @@ def _can_send_stored(at: _Position) -> bool:
     """Return whether the caller left a value unchanged, and the server's form of it is known."""
     if at.stored is None or at.stored is UNKNOWN:
         return False
+    if isinstance(at.written, dict) and isinstance(at.stored, dict):
+        return False  # the `WriteMode` decides field by field what is sent
     if at.read is None:
         return False  # the model has no value here, so a None from the caller is meant to remove the stored one
     return json_equal(at.written, at.read)

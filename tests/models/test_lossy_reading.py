@@ -1,0 +1,101 @@
+"""Writes of a class whose converters or validators reorder a list, or change the JSON type of a value."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import attrs
+import pytest
+
+from tests.controller.operating import WEBSITES
+from tests.models.reading import REQUIRED, make
+from tests.models.writing import reconciled, written_back
+
+each_call = pytest.mark.parametrize("call", ["patch", "apply"])
+
+
+def unset_first(rules):
+    return sorted(rules, key=lambda rule: rule.limit is not None)
+
+
+def sorting_class(library: str, **more: Any) -> tuple[type, type]:
+    """Return a spec that sorts its rules when it is read, and the class of a rule."""
+    rule = make(library, "Rule", limit=(int | None, None), **more)
+    if library == "pydantic":
+        validator = pytest.importorskip("pydantic").AfterValidator(unset_first)
+        return make(library, rules=(Annotated[list[rule], validator], REQUIRED)), rule
+    namespace = {"__annotations__": {"rules": list[rule]}, "rules": attrs.field(converter=unset_first)}
+    return attrs.define(type("Spec", (), namespace)), rule
+
+
+@each_call
+@pytest.mark.parametrize("library", ["attrs", "pydantic"])
+@pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
+@pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
+async def test_sorted_items_that_differ_only_by_none(server, library, call, limits, shared):
+    """When a class reorders items that differ only in whether a field is set, each should keep its undeclared field."""
+    spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
+    stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
+    new = rule(limit=9, **shared)
+    found = await written_back(server, spec, {"rules": stored}, lambda spec: spec.rules.append(new), call)
+    assert found["rules"] == [*sorted(stored, key=lambda rule: "limit" in rule), shared | {"limit": 9}]
+
+
+@each_call
+async def test_default_that_equals_another_items_value(server, call):
+    """When an item's default equals the stored value of another item, neither should take the other's place."""
+    rule = make("attrs", "Rule", limit=(int, 5))
+    stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
+    spec = make("attrs", rules=(list[rule], REQUIRED))
+    found = await written_back(server, spec, {"rules": stored}, lambda spec: spec.rules.append(rule(limit=9)), call)
+    assert found["rules"] == [*stored, {"limit": 9}]
+
+
+def parse_options(text):
+    return dict(pair.split("=") for pair in text.split(","))
+
+
+@attrs.define
+class Mount:
+    name: str
+    options: dict[str, str] = attrs.field(converter=parse_options)
+    size: int = 0
+
+
+@attrs.define
+class Storage:
+    root: Mount
+    mounts: list[Mount]
+
+
+@pytest.mark.parametrize("call", ["patch", "apply", "patch_status"])
+async def test_string_that_is_read_as_a_dict(server, call):
+    """When a converter makes a dict of a string, an unchanged value should be written back as that string."""
+    a, b = {"name": "a", "options": "mode=ro", "size": 1}, {"name": "b", "options": "uid=1,gid=2", "size": 1}
+    stored = {"root": a, "mounts": [a, b]}
+    field = "status" if call == "patch_status" else "spec"
+
+    async def act(site, context):
+        storage = getattr(site, field)
+        storage.mounts[0].size = 2
+        if call == "patch_status":
+            await context.patch_status(storage)
+        elif call == "patch":
+            await context.patch({"spec": storage})
+        else:
+            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": storage})
+
+    model = make("attrs", spec=(Storage, REQUIRED), status=(Storage, REQUIRED))
+    found = await reconciled(server, model, stored, act, status=stored)
+    assert found[field] == {"root": a, "mounts": [a | {"size": 2}, b]}
+
+
+async def test_sorted_strings_that_are_read_as_dicts(server):
+    """When a converter sorts strings and makes dicts of them, removing one item should never keep it by its index."""
+
+    @attrs.define
+    class Spec:
+        mounts: list[dict[str, str]] = attrs.field(converter=lambda texts: [*map(parse_options, sorted(texts))])
+
+    found = await written_back(server, Spec, {"mounts": ["b=2", "a=1"]}, lambda spec: spec.mounts.pop(0))
+    assert found["mounts"] == [{"b": "2"}]
