@@ -98,7 +98,7 @@ class ShapeBuilder:
     _aliases_in_progress: dict[object, Deferred] = Factory(dict)
     # A class that was defined inside a function is not in its module, but the hints of nested classes may name it.
     _classes_by_name: dict[str, type] = Factory(dict)
-    _pydantic_dataclass_depth: int = 0
+    _fallback_depth: int = 0  # how many calls of `_if_readable` are in progress
 
     def of_model(self, model: object) -> Shape:
         """Return the shape of a whole object.
@@ -207,7 +207,7 @@ class ShapeBuilder:
         key = without_null(self._of(key_hint, site))
         # As a key, a plain timedelta is in msgspec's format and not in Go's.
         if isinstance(key, Leaf) and key.hint is not timedelta:
-            self._defer_to_pydantic_if_possible()
+            self._defer_to_fallback()
             with_string_keys = self._map(container, (str, value_hint), site, constraints)
             assert isinstance(with_string_keys, Collection)
             return LeafKeyedMap(OBJECT, with_string_keys, key.leaf)
@@ -251,15 +251,16 @@ class ShapeBuilder:
                         f"{info.cls.__name__} is no model and no type that JSON has."
                         " If it is your own class, decorate it with @attrs.frozen or @dataclass"
                     )
-                self._defer_to_pydantic_if_possible()
+                self._defer_to_fallback()
 
-    def _defer_to_pydantic_if_possible(self) -> None:
-        """Hand a pydantic dataclass to pydantic if it has a leaf type in a map key or a fixed tuple.
+    def _defer_to_fallback(self) -> None:
+        """Leave a leaf type in a map key or a fixed tuple to the enclosing pydantic dataclass or attrs converter.
 
-        We could read it, but existing programs rely on pydantic's rules for the other attributes of such a class.
+        We could read it, but existing programs rely on pydantic's rules for the other attributes of such a class, and
+        on such a converter getting the JSON value.
         """
-        if self._pydantic_dataclass_depth:
-            raise TypeError("pydantic reads this class")  # caught by `_class`
+        if self._fallback_depth:
+            raise TypeError("pydantic or a converter reads this type")  # caught by `_if_readable`
 
     # ------------------------------------------------------------------ unions
 
@@ -312,9 +313,7 @@ class ShapeBuilder:
             return self.pydantic_classes[hint]
         if not is_handled_by_pydantic(cls):
             # A simple pydantic dataclass is read like any dataclass, unless it has a type that only pydantic knows.
-            self._pydantic_dataclass_depth += 1
             shape = self._if_readable(partial(self._class_shape, cls, arguments))
-            self._pydantic_dataclass_depth -= 1
             if shape is not None:
                 return shape
         self.pydantic_classes[hint] = PydanticShape.of(hint)
@@ -323,11 +322,14 @@ class ShapeBuilder:
     def _if_readable(self, build: Callable[[], Shape]) -> Shape | None:
         """Build a shape. If that raises TypeError, forget the half-built classes and return None."""
         classes_before = dict(self.classes)
+        self._fallback_depth += 1
         try:
             return build()
         except TypeError:
             self.classes = classes_before
             return None
+        finally:
+            self._fallback_depth -= 1
 
     def _class_shape(self, cls: Any, arguments: tuple[Any, ...]) -> ClassShape:
         self._classes_by_name[cls.__name__] = cls

@@ -211,7 +211,7 @@ def _with_stored_map_keys(at: _Position) -> _Position:
     stored_keys = {
         form: key
         for key in at.stored
-        if key not in at.read
+        if key not in at.read and key not in at.written  # a dict that has the stored key means both keys literally
         for form in leaves.canonical_forms(key)
         if form in reformatted
     }

@@ -7,13 +7,14 @@ import re
 from datetime import timedelta
 from typing import NamedTuple, Self
 
+import attrs
 import pytest
 
 from informer import Duration, Quantity
 from informer.checks import FieldCheck
 from informer.models.leaves import leaf_type
 from tests.models.reading import REQUIRED, each_library, make, named, problems, read
-from tests.models.writing import written_back
+from tests.models.writing import reconciled, written_back
 
 
 def percent_rule(raw: bytes) -> str | None:
@@ -119,6 +120,29 @@ async def test_string_keys_that_look_like_leaves(server):
     spec = make("attrs", keys=(dict[str, int], REQUIRED))
     stored = await written_back(server, spec, {"keys": {"10m": 1}}, lambda spec: spec.keys.update({"10m0s": 2}))
     assert stored == {"keys": {"10m": 1, "10m0s": 2}}
+
+
+async def test_patch_that_names_both_forms_of_a_key(server):
+    """When the caller's own dict moves an entry to its canonical key, both keys should be sent as they are."""
+    limits = make("pydantic", "Limits", size=(int, 0))
+    spec = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
+    patch = {"spec": {"windows": {"10m0s": 2, "10m": None}, "limits": limits(size=1)}}
+    model = make("attrs", spec=(spec, REQUIRED))
+    stored = await reconciled(server, model, {"windows": {"10m": 1}}, lambda _, context: context.patch(patch))
+    assert stored["spec"]["windows"] == {"10m0s": 2}
+
+
+def test_converter_without_hints_gets_the_json():
+    """When a converter without hints makes a map with leaf keys or a tuple of leaves, it should get the JSON value."""
+
+    @attrs.define
+    class Spec:
+        windows: dict[Duration, int] = attrs.field(converter=lambda value: value or {})
+        bounds: tuple[Quantity, Quantity] = attrs.field(converter=lambda pair: tuple(map(str, pair)))
+
+    for windows in ({"10m": 1}, {"1d": 1}):
+        spec = read(Spec, {"windows": windows, "bounds": ["1024Mi", "2Gi"]})
+        assert (spec.windows, spec.bounds) == (windows, ("1024Mi", "2Gi"))
 
 
 class Window(NamedTuple):
