@@ -306,14 +306,19 @@ def _describe_typed_dict(cls: Any, local_classes: Mapping[str, type]) -> Descrip
 
 def _is_required_in_typed_dict(hint: Any, *, by_default: bool) -> bool:
     """Look for `Required` or `NotRequired` in a hint. `__required_keys__` misses them if annotations are strings."""
-    origin = typing.get_origin(hint)
-    if origin is typing.Required:
+    # `Required` is not searched for inside other wrappers. That would quarantine objects that earlier releases served.
+    if typing.get_origin(hint) is typing.Required:
         return True
+    return by_default and not _has_not_required(hint)
+
+
+def _has_not_required(hint: Any) -> bool:
+    origin = typing.get_origin(hint)
     if origin is typing.NotRequired:
-        return False
+        return True
     if origin is typing.Annotated or is_qualifier(hint):  # `Annotated` and `ReadOnly` may be outside or inside
-        return _is_required_in_typed_dict(typing.get_args(hint)[0], by_default=by_default)
-    return by_default
+        return _has_not_required(typing.get_args(hint)[0])
+    return False
 
 
 # ---------------------------------------------------------------------- classes of the Kubernetes clients

@@ -36,7 +36,15 @@ def test_not_required_inside_other_wrappers(library):
     assert named(model, {"spec": {"outside": 5}}) == [("spec.plain", ""), ("spec.outside", "5")]
 
 
-@each_library
+@pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 def test_required_inside_other_wrappers(library):
-    """When Required is wrapped in Annotated, the key should be required although the class has total=False."""
-    assert named(make(library, spec=(Partial, REQUIRED)), {"spec": {}}) == [("spec.direct", ""), ("spec.annotated", "")]
+    """When Required is wrapped in a class with total=False, an object without the key should be served, as in 0.3."""
+    model = make(library, spec=(Partial, REQUIRED))
+    assert read(model, {"spec": {"direct": "a"}}).spec == {"direct": "a"}
+    assert named(model, {"spec": {"annotated": 5}}) == [("spec.direct", ""), ("spec.annotated", "5")]
+
+
+def test_required_inside_a_pydantic_model():
+    """When pydantic reads the TypedDict, it should enforce a wrapped Required too."""
+    model = make("pydantic", spec=(Partial, REQUIRED))
+    assert named(model, {"spec": {}}) == [("spec.direct", ""), ("spec.annotated", "")]
