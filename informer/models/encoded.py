@@ -18,6 +18,8 @@ class EncodedInstance(dict[str, Any]):
         empty_defaults: The keys whose value and whose default are both None or empty.
         left_out: The keys that the class declares but omitted from the JSON of this instance.
         guessed: The attribute name for each key that was derived from that name, because the class names no key.
+        reads_hyphens: A model reads the class, so a stored key with hyphens can be another spelling of a guessed key.
+            For a class that is only written, that key is a different field.
         aliases: For a key, all the keys from which pydantic reads the same attribute.
     """
 
@@ -28,6 +30,7 @@ class EncodedInstance(dict[str, Any]):
         self.empty_defaults: set[str] = set()
         self.left_out: Collection[str] = ()
         self.guessed: dict[str, str] = {}
+        self.reads_hyphens = False
         self.aliases: dict[str, Sequence[str]] = {}
 
     def key_in(self, stored: Mapping[str, Any], key: str) -> str | None:
@@ -46,6 +49,8 @@ class EncodedInstance(dict[str, Any]):
         if key not in self.guessed:
             return self.aliases.get(key, ())
         spellings = {other for other in stored if other not in self and fold(other) == fold(key)}
+        if not self.reads_hyphens:
+            spellings = {other for other in spellings if "-" not in other}
         if spellings:
             # A key belongs to the attribute that names it, even if an apply has left that attribute out as None.
             spellings -= named_keys(type(self.instance))

@@ -10,9 +10,9 @@ import pytest
 
 from informer import Duration, InformerFactory
 from informer.models.reader import Reader, UnfitError
-from tests.controller.operating import WEBSITES
+from tests.controller.operating import CONFIG_MAPS, WEBSITES
 from tests.models.reading import LIBRARIES, REQUIRED, THINGS, make, named, problems, read, thing
-from tests.models.writing import written_back
+from tests.models.writing import reconciled, run, written_back
 
 each_kind = pytest.mark.parametrize("library", [*LIBRARIES, "TypedDict"])
 derived_keys = pytest.mark.parametrize("library", ["attrs", "dataclass"])
@@ -234,6 +234,47 @@ async def test_hyphens_are_written_back(server, library, call):
 
     stored = await written_back(server, model, {"monitor-delay": 1, "probes": [{"monitor-delay": 2}]}, change, call)
     assert stored == {"monitor-delay": 9, "probes": [{"monitor-delay": 9}, {"monitor-delay": 7}]}
+
+
+@derived_keys
+async def test_hyphens_do_not_spread_to_a_child(server, library, caplog):
+    """When the reconciled object has a key with hyphens, a new child should still get camelCase, with a warning."""
+    settings = make(library, "Settings", log_level=(str, "info"))
+    child = {"metadata": {"name": "c"}, "data": settings(log_level="warn")}
+    model = make(library, spec=(settings, REQUIRED))
+    await reconciled(server, model, {"log-level": "debug"}, lambda _, context: context.apply(CONFIG_MAPS, child))
+    assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"logLevel": "warn"}
+    assert "other objects have 'log-level'. To fix it, name the key" in caplog.text
+
+
+@pytest.mark.parametrize(("keys", "written"), [(["pod-ip"], "podIp"), (["pod-ip", "podIP"], "podIP")])
+async def test_hyphens_do_not_spread_from_another_resource(server, keys, written):
+    """When objects of another resource have a key with hyphens, it should have no effect on the key that is guessed."""
+    data = make("attrs", "Data", pod_ip=(str, ""))
+    for n, key in enumerate(keys):
+        server.create(CONFIG_MAPS, {"metadata": {"name": f"c{n}", "namespace": "shop"}, "data": {key: "a"}})
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
+    others = {CONFIG_MAPS: make("attrs", data=(data, REQUIRED))}
+    stored = await run(server, make("attrs"), lambda _, context: context.patch({"spec": data(pod_ip="b")}), others)
+    assert stored["spec"] == {written: "b"}
+
+
+async def test_new_item_beside_both_spellings(server):
+    """When the items of an object have a key with and without hyphens, a new item should get the one without."""
+    probe = make("attrs", "Probe", pod_ip=(str, ""))
+    spec = make("attrs", probes=(list[probe], REQUIRED))
+    probes = [{"podIP": "a"}, {"pod-ip": "b"}]
+    stored = await written_back(server, spec, {"probes": probes}, lambda spec: spec.probes.append(probe(pod_ip="c")))
+    assert stored["probes"] == [*probes, {"podIP": "c"}]
+
+
+@derived_keys
+async def test_hyphens_that_no_model_reads(server, library):
+    """When a class is only written, it should neither overwrite nor remove a stored key with hyphens."""
+    settings = make(library, "Settings", log_level=(str, "info"), log_file=(str | None, None))
+    theirs = {"log-level": "debug", "log-file": "a.log"}
+    stored = await reconciled(server, make("attrs"), theirs, lambda _, context: context.patch({"spec": settings()}))
+    assert stored["spec"] == theirs | {"logLevel": "info"}
 
 
 async def test_key_that_another_attribute_names(server):

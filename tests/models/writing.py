@@ -7,14 +7,17 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from informer import InformerOptions
+from informer import InformerOptions, Resource
 from informer.controller import Manager
 from tests.controller.operating import WEBSITES
 from tests.models.reading import REQUIRED, make
 
 
-async def run(server, model: type, act) -> dict[str, Any]:
-    """Await `act(instance, context)` once for the Website `shop/a`, and return the stored object."""
+async def run(server, model: type, act, other_models: dict[Resource, type] | None = None) -> dict[str, Any]:
+    """Await `act(instance, context)` once for the Website `shop/a`, and return the stored object.
+
+    `other_models` has the model of each further informer that the Manager should have.
+    """
     done = asyncio.get_running_loop().create_future()
 
     async def reconcile(site, context):
@@ -27,6 +30,9 @@ async def run(server, model: type, act) -> dict[str, Any]:
     options = InformerOptions(registry=CollectorRegistry())
     settings = {"leader_election": False, "port": None, "handle_signals": False, "options": options}
     async with server.api_client() as api, Manager("websites", api=api, **settings) as manager:
+        for resource, other_model in (other_models or {}).items():
+            manager.factory.informer(resource, model=other_model)
+        await manager.factory.wait_for_sync(timeout=60)
         manager.controller(manager.factory.informer(WEBSITES, model=model), reconcile)
         running = asyncio.create_task(manager.run())
         try:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from attrs import define
@@ -139,7 +139,8 @@ class InstanceWriter:
         else:
             mode = WriteMode.MERGE
         was_read = read is not None and self._metadata_was_read(written, read)
-        body = WriteBack(was_read, self._guess_key, self._warn_of_lost_fields).body(written, read, stored, mode)
+        guess_key = partial(self._guess_key, is_reconciled=self._is_reconciled(obj))
+        body = WriteBack(was_read, guess_key, self._warn_of_lost_fields).body(written, read, stored, mode)
         self._complete_owner_references(body, obj)
         return body
 
@@ -147,7 +148,10 @@ class InstanceWriter:
         """Return False for the apply of a child that the caller builds from scratch, which must be sent as it is."""
         if not self.whole_object or obj.uid == metadata.get("uid"):
             return True
-        return self._reconciled_object is not None and obj.uid == self._reconciled_object.uid
+        return self._is_reconciled(obj)
+
+    def _is_reconciled(self, obj: KubeObject | None) -> bool:
+        return obj is not None and self._reconciled_object is not None and obj.uid == self._reconciled_object.uid
 
     @property
     def _reconciled_object(self) -> KubeObject | None:
@@ -194,11 +198,14 @@ class InstanceWriter:
 
     # ------------------------------------------------------------------ keys that the class does not name
 
-    def _guess_key(self, encoded: EncodedInstance, key: str, path: Path) -> str:
+    def _guess_key(self, encoded: EncodedInstance, key: str, path: Path, *, is_reconciled: bool) -> str:
         """Choose the JSON key for an attribute that the stored object lacks. `key` is its name in camelCase.
 
         The real key may be spelled differently, such as `podIP` for `pod_ip`. We use the spelling of the reconciled
         object, or the spelling of other objects if it can be trusted. Otherwise we keep `key` and log the doubt.
+
+        A spelling with hyphens is never carried to another object, because existing programs rely on getting `key`
+        there. It is used only if `is_reconciled` says that the reconciled object itself is being written.
         """
         cls = type(encoded.instance)
         name = encoded.guessed[key]
@@ -210,11 +217,13 @@ class InstanceWriter:
                 _log_guess(attribute, key)
             return key
 
-        if (cls, key) in self._reconciled_spellings:
-            return self._reconciled_spellings[cls, key]
-        sources = [reader.resource for reader, found in spellings_by_reader.items() if found]
-        if len(spellings) == 1 and all(map(self._has_trusted_spelling, sources)):
-            return spellings.pop()
+        own_spelling = self._reconciled_spellings.get((cls, key))
+        if own_spelling and (is_reconciled or "-" not in own_spelling):
+            return own_spelling
+        portable = {one for one in spellings if "-" not in one}
+        sources = [reader.resource for reader, found in spellings_by_reader.items() if found & portable]
+        if len(portable) == 1 and all(map(self._has_trusted_spelling, sources)):
+            return portable.pop()
         if key not in spellings:
             other = min(spellings)
             mistake = f"a guess at the key of {attribute}, and other objects have {other!r}"
@@ -231,14 +240,17 @@ class InstanceWriter:
 
     @cached_property
     def _reconciled_spellings(self) -> Mapping[tuple[type, str], str]:
-        """How the reconciled object spells each guessed key, by class and camelCase key."""
+        """How the reconciled object spells each guessed key, by class and camelCase key. Hyphens count last."""
         found: dict[tuple[type, str], str] = {}
         if self.reconciled is None or self.reconciled.object is None:
             return found
         obj = self.reconciled.object
         for reader in self._readers:
             if reader.resource == self.reconciled.resource:
-                found |= write_back.spellings(self._round_trip(reader.resource, obj, {reader.model}), obj.to_dict())
+                read = self._round_trip(reader.resource, obj, {reader.model})
+                for attribute, spelling in write_back.spellings(read, obj.to_dict()):
+                    if attribute not in found or "-" not in spelling:
+                        found[attribute] = spelling
         return found
 
     # ------------------------------------------------------------------ warnings

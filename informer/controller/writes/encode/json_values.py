@@ -205,6 +205,7 @@ class JsonEncoder:
     def _with_model_keys(self, value: Any) -> EncodedInstance:
         """Encode an attrs class or a dataclass under the keys from which a model would read it."""
         encoded = EncodedInstance(value)
+        encoded.reads_hyphens = self.is_in_model(type(value))
         empty = empty_defaults(value)
         for attribute in _attributes(value):
             explicit_key = attribute.metadata.get("json")
