@@ -87,8 +87,9 @@ class Decision:
         evict: The pods to evict now, by node name.
         due: When a node may have another pod to evict even if nothing else changes, by node name.
         recheck_at: When to decide again because a node at the front of the queue may have stalled by then.
-        is_idle: Whether nothing is to be evicted, no request is in flight and no node was skipped. Such a decision
-            remains valid until `expires_at`, unless the PDB or one of the queue's pods changes.
+        is_idle: Whether nothing is to be evicted, no request is in flight, no node was skipped and no allowed
+            disruption is held back. Such a decision remains valid until `expires_at`, unless the PDB or one of the
+            queue's pods changes.
     """
 
     evict: dict[str, list[PodState]] = field(factory=dict)
@@ -145,7 +146,9 @@ def decide(queue: BudgetQueue, budget: Budget | None, now: float, *, unlisted_ra
 
     for name, pod in chosen:
         decision.evict.setdefault(name, []).append(pod)
-    decision.is_idle = not chosen and not in_flight and len(entries) == len(queue.entries)
+    # A disruption that is held back can become free at any moment, for example when an `uncounted` entry expires.
+    holds_back_disruptions = decision.recheck_at < math.inf
+    decision.is_idle = not (chosen or in_flight or holds_back_disruptions) and len(entries) == len(queue.entries)
     return decision
 
 

@@ -158,8 +158,7 @@ class EvictionScheduler:
         if self._first_reserved_rank() < state.rank:
             return  # an earlier node's reservation still holds back every node that this one held back
         for key in list(self.queues):
-            idle = self._idle_decision(key)
-            if idle is None or idle.recheck_at < math.inf:  # otherwise the PDB allows nothing, or no pod is ready to go
+            if self._idle_decision(key) is None:  # otherwise the PDB allows nothing, or no pod is ready to go
                 self._dispatch(key, stepping_node=state.name)
 
     def _first_reserved_rank(self) -> float:

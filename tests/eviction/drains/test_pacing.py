@@ -278,3 +278,15 @@ async def test_a_wake_function_that_is_async(api: Any) -> None:
     async with InformerFactory(api) as factory:
         with pytest.raises(TypeError, match="wake must be a plain function"):
             Drainer(factory, wake=wake)
+
+
+async def test_a_disruption_that_was_never_counted(server: Simulation, api: Any) -> None:
+    """When a PDB has not counted an accepted eviction for 2 s, the next step should use the disruption at once."""
+    server.nodes(1)
+    server.budget("web", 1)
+    server.pod("n0", webhook="takes over")
+    waiting = server.pod("n0")
+    server.pod("n0", "other", stops_after=2.2)  # its removal causes a step
+    server.later(0.5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 101}})  # rechecks at 1.5 s and 2.5 s
+    await drain(api, "n0")
+    assert [at for at, _, name in server.evicted if name == waiting] == [pytest.approx(2.2)]
