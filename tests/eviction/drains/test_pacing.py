@@ -194,6 +194,17 @@ async def test_busy_controllers(server: Simulation, api: Any) -> None:
     assert evicted_at(server, last) == pytest.approx(21 * 0.1 + 2)
 
 
+async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) -> None:
+    """When another pod is evicted while a replacement is not ready, the last ready pod should wait a minute from then."""
+    nodes = server.nodes(3)
+    _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])
+    server.budget("db", 0)
+    server.pod("n2", "db")
+    server.later(20, server.budget, "db", 1)
+    await drain(api, nodes)
+    assert evicted_at(server, last) == pytest.approx(20 + 0.1 + 62)
+
+
 async def test_a_replica_whose_eviction_is_ignored(server: Simulation, api: Any) -> None:
     """When the other replica's eviction is accepted without effect, the last one should wait a default grace period."""
     nodes = server.nodes(2)
