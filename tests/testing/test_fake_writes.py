@@ -555,3 +555,13 @@ async def test_number_and_boolean_differ(http: Http, kind: str, old: object, new
     assert changed["metadata"]["generation"] == 2
     assert changed["metadata"]["managedFields"][-1]["time"] == "2026-01-01T00:00:05Z"
     assert await http("PATCH", f"{PATH}/a", widget("a", it=new), kind=kind, fieldManager="first") == (200, changed)
+
+
+def test_update_of_a_deeply_nested_object():
+    """When an object is nested 600 levels deep, an update should be stored, and a no-op should keep its version."""
+    cluster = FakeCluster([WIDGETS])
+    spec = json.loads('{"a":' * 600 + "1" + "}" * 600)
+    created = cluster.create(WIDGETS, {"metadata": {"name": "a"}, "spec": spec})
+    assert cluster.update(WIDGETS, created)["metadata"] == created["metadata"]
+    created["spec"] = json.loads('{"a":' * 600 + "true" + "}" * 600)
+    assert cluster.update(WIDGETS, created)["metadata"]["generation"] == 2

@@ -56,11 +56,20 @@ def copy(value: Any) -> Any:
 
 def json_equal(one: Any, other: Any) -> bool:
     """Return whether two JSON values are equal. Unlike in Python, 1 does not equal true, and 0 does not equal false."""
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(json_equal(one[name], other[name]) for name in one)
-    if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(json_equal, one, other))
-    return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
+    pending = [(one, other)]  # a loop, because recursion would fail for an object that is a few hundred levels deep
+    while pending:
+        left, right = pending.pop()
+        if isinstance(left, dict) and isinstance(right, dict):
+            if left.keys() != right.keys():
+                return False
+            pending += ((left[name], right[name]) for name in left)
+        elif isinstance(left, list) and isinstance(right, list):
+            if len(left) != len(right):
+                return False
+            pending += zip(left, right, strict=True)
+        elif isinstance(left, bool) != isinstance(right, bool) or left != right:
+            return False
+    return True
 
 
 def encode_custom(api_version: str, kind: str, obj: Mapping[str, Any]) -> bytes:
