@@ -136,7 +136,7 @@ class DegradedListerWatcher(Generic[T_co]):
             require_metadata_checks(checks)
         self._source = source
         self._origin = origin_of(source)
-        self._in_cluster: bool = getattr(source, "in_cluster", True)
+        self._suggest_kubectl: bool = getattr(source, "suggest_kubectl", True)
         self._quarantine = Quarantine() if quarantine is None else quarantine
         self._bad = self._quarantine.claim(source.resource, self._validator.refusals)
         self._unfinished: OrderedDict[str, _ListSoFar] = OrderedDict()
@@ -339,7 +339,7 @@ class DegradedListerWatcher(Generic[T_co]):
         known = self._quarantine.known_bad(item)
         if known is not None and known.problems == tuple(problems):
             return self._quarantine.seen_again(known)
-        if not self._in_cluster:
+        if not self._suggest_kubectl:
             problems = [_without_kubectl(problem) for problem in problems]
         return self._quarantine.record(item, problems)
 

@@ -69,14 +69,14 @@ class ListWatch:
             It is not called for `BOOKMARK` and `ERROR` events.
 
     Attributes:
-        in_cluster: Always False, so that no kubectl command is suggested for a quarantined object.
+        suggest_kubectl: Always False, so that no kubectl command is suggested for a quarantined object.
 
     Raises:
         TypeError: `resource` is not a `Resource`, a function does not take one argument, or `metadata` is a coroutine
             function.
     """
 
-    in_cluster = False
+    suggest_kubectl = False
 
     def __init__(
         self,

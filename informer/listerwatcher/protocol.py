@@ -22,7 +22,7 @@ from informer.listerwatcher import timeouts
 T_co = TypeVar("T_co", covariant=True)
 
 NOT_IN_A_CLUSTER = "the object is not in a cluster; correct it at its source"
-"""The `Problem.no_command` for the objects of a source whose `in_cluster` is False."""
+"""The `Problem.no_command` for the objects of a source whose `suggest_kubectl` is False."""
 
 
 class Item(Struct, Generic[T_co], gc=False, frozen=True):
@@ -182,7 +182,7 @@ class ListerWatcher(Protocol[T_co]):
 
     - `selects`, `shard` and `metadata_only`, as on `ApiListerWatcher`. Without `selects`, `SharedInformer.selects`
       returns None.
-    - `in_cluster`. If it is False, no kubectl command is suggested for a quarantined object.
+    - `suggest_kubectl`. If it is False, no kubectl command is suggested for a quarantined object.
     - An `on_item` keyword argument of `list`, as on `ApiListerWatcher`. Without it, a whole page is in memory before
       its first object is decoded.
     """

@@ -26,8 +26,9 @@ from informer import (
     StreamBrokenError,
     checks,
 )
+from informer.testing import FakeListerWatcher
 from tests.degraded.support import receive
-from tests.support import Replay, names, short
+from tests.support import WIDGETS, Replay, names, short
 
 HOSTS = Resource("inventory.test", "v1", "hosts", namespaced=False)
 HOUR = 3600
@@ -374,3 +375,15 @@ async def test_functions_of_the_wrong_kind() -> None:
         await ListWatch(HOSTS, lambda _: {}, table.watch).list(ListOptions())
     with pytest.raises(TypeError, match=r"must be an async generator function .* returned a coroutine"):
         await receive(ListWatch(HOSTS, table.list, table.list))
+
+
+async def test_unrelated_attribute_of_a_source(caplog: pytest.LogCaptureFixture) -> None:
+    """When a source has an `in_cluster` flag of its own, as many clients do, it should still get kubectl commands."""
+    source = FakeListerWatcher(WIDGETS)
+    source.in_cluster = False
+    source.create("a", {"timeout": "1d"})
+    wrapper = DegradedListerWatcher(source, checks=[checks.duration("spec.timeout")])
+    await wrapper.list(ListOptions())
+    (command,) = wrapper.quarantine["default/a"].fix_commands()
+    assert command.startswith("kubectl patch")
+    assert command in caplog.text
