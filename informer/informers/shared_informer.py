@@ -419,7 +419,7 @@ class SharedInformer(Generic[T]):
 
         Raises:
             SyncError: The timeout expired, the server kept rejecting requests, or the informer stopped before it had
-                synced. The message includes the last error.
+                synced and built its indexes. The message includes the last error.
             InformerError: The informer has not been started, or was removed from its factory.
         """
         self._require_started()
@@ -646,7 +646,8 @@ class SharedInformer(Generic[T]):
     @property
     def resource(self) -> Resource:
         """The resource that is listed and watched."""
-        return self._resource
+        scope = self.scopes.get("")  # absent with several namespaces, and after removal from the factory
+        return self._resource if scope is None else scope.source.resource
 
     @property
     def name(self) -> str:
@@ -656,7 +657,8 @@ class SharedInformer(Generic[T]):
     @property
     def shard(self) -> Shard | None:
         """The shard of the objects that this informer watches, or None if it is not sharded."""
-        return self._shard
+        scope = self.scopes.get("")
+        return self._shard if scope is None else getattr(scope.source, "shard", None)
 
     @property
     def size(self) -> int:

@@ -69,7 +69,8 @@ async def for_sync(scope: Scope[T], timeout: float | None) -> None:
             await cache.wait(lambda: cache.readable or cache.ended or (refused() and not cache.synced))
     except TimeoutError:
         raise SyncError(f"{scope.sync_error_text()} (waited {timeout:g} s)") from scope.last_error
-    if not cache.synced:
+    index_abandoned = cache.ended and not cache.readable  # a stopped informer never finishes building an index
+    if not cache.synced or index_abandoned:
         raise SyncError(scope.sync_error_text()) from scope.last_error
 
 

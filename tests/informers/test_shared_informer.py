@@ -7,10 +7,12 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import aiohttp
 import pytest
+from attrs import evolve
 
 from informer import (
     ApiError,
@@ -18,16 +20,19 @@ from informer import (
     Event,
     Health,
     InformerError,
+    InformerFactory,
     InformerOptions,
     Item,
     KubeObject,
     ListOptions,
     NotSyncedError,
     Page,
+    Shard,
     SharedInformer,
     SyncError,
     WatchOptions,
 )
+from informer.core._aio import TimeSlice
 from informer.health.status import ConnectionStatus
 from informer.informers.scope import _report_silence
 from informer.testing import FakeApiServer, FakeListerWatcher
@@ -1006,3 +1011,30 @@ async def test_turns_until_a_handler_is_called(monkeypatch: pytest.MonkeyPatch):
         at_best = await until_called(expired=False)
         await asyncio.sleep(1)
         assert await until_called(expired=True) == at_best
+
+
+@pytest.mark.parametrize("namespace", [None, ["team-a"]], ids=["one scope", "several namespaces"])
+async def test_stop_while_an_index_is_built(namespace: list[str] | None, monkeypatch: pytest.MonkeyPatch):
+    """When the informer stops before an index is built, `wait_for_sync` should fail, since the index stays unreadable."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        for number in range(200):
+            server.create(WIDGETS, {"metadata": {"name": f"o{number}", "namespace": "team-a"}})
+        async with InformerFactory(api) as factory:
+            informer = factory.informer(WIDGETS, namespace=namespace)
+            await informer.wait_for_sync()
+            monkeypatch.setattr(TimeSlice, "expired", lambda _: True)  # index one object per iteration of the loop
+            informer.add_index("name", lambda one: [one.name])
+            ready = asyncio.create_task(informer.wait_for_sync())
+        assert not informer.readable
+        with pytest.raises(SyncError, match="an index is still being built"):
+            await ready
+
+
+def test_source_that_changes_its_description():
+    """When a source learns its shard or resource after the informer was created, the informer should report them."""
+    described = SimpleNamespace(resource=WIDGETS, shard=None)
+    informer = SharedInformer(described)
+    described.shard = Shard(0, 2)
+    described.resource = evolve(WIDGETS, version="v2")
+    assert informer.shard == Shard(0, 2)
+    assert informer.resource.version == "v2"
