@@ -116,3 +116,27 @@ async def test_the_hint_for_an_untracked_object(server):
     async with stepping(server) as step:
         with pytest.raises(ApiError, match=r"take_fields_of=\['before-first-apply'\]"):
             await step(lambda context: context.apply(CONFIG_MAPS, config_map(), owned=False))
+
+
+@pytest.mark.parametrize(
+    ("field", "message", "dry_runs"),
+    [
+        ("spec.size", "must be positive", 0),
+        ("spec.same[0].name", "may not be empty", 0),
+        ("spec.changed[0].name", "may not be empty", 1),
+        ("spec.probe.exec", "may not specify more than 1 handler type", 1),
+        ("spec.probe.exec", "is invalid", 0),
+    ],
+)
+async def test_a_rejection_of_an_untracked_object(server, field, message, dry_runs):
+    """When no field that the body lacks can have caused a rejection, no dry-run apply should be sent to explain it."""
+    stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
+    body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})
+    server.create(WEBSITES, stored)
+    rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": field, "message": message}])
+    server.faults.add(match(name="b", when=is_write), rejection)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="invalid"):
+            await step(lambda context: context.apply(WEBSITES, body, owned=False))
+    managers = [one.query["fieldManager"] for one in server.requests if one.name == "b"]
+    assert managers == ["websites", "websites", *["websites/dry-run"] * dry_runs]

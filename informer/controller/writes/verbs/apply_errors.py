@@ -30,7 +30,7 @@ async def explain_rejection(reconcile: ReconcileWriter, spec: ApplySpec, error: 
         live = await reconcile.read(spec.resource, spec.key, by_patch=True)
         if live is None:
             return error
-        if not entries(live):
+        if not entries(live) and _may_have_conflicting_field(error, live, spec):
             live = await with_first_apply_entry(reconcile, spec.resource, live)
     except ApiError:
         return error
@@ -38,6 +38,23 @@ async def explain_rejection(reconcile: ReconcileWriter, spec: ApplySpec, error: 
     if not advice:
         return error
     return ApiError(f"{error.message}. {advice}", status=error.status, reason=error.reason, causes=error.causes)
+
+
+def _may_have_conflicting_field(error: ApiError, live: KubeObject, spec: ApplySpec) -> bool:
+    """Return whether a field that the body lacks may have caused the error. If not, a dry run would explain nothing."""
+    candidates = _possibly_missing_from(spec.body, live.to_dict())
+    return any(_conflicts_with(cause, kept) for kept in candidates for cause in error.causes)
+
+
+def _possibly_missing_from(body: Any, stored: Any, parent: _FieldPattern = ()) -> Iterator[_FieldPattern]:
+    """Yield the outermost stored fields that the body does not set, judging by values instead of managedFields."""
+    if body is None:
+        yield parent
+    elif isinstance(stored, dict) and isinstance(body, dict):
+        for name, value in stored.items():
+            yield from _possibly_missing_from(body.get(name), value, (*parent, name))
+    elif isinstance(stored, list) and stored != body:
+        yield (*parent, _ANY_ITEM)  # Only the server knows the keys by which it matches list items.
 
 
 def _about_other_managers(error: ApiError, live: KubeObject, spec: ApplySpec) -> str:
