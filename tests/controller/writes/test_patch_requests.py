@@ -471,3 +471,12 @@ async def test_deleting_a_terminating_object_again(server, caplog):
         for _ in range(6):
             await step(deleting())
     assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("formerly", ["old.test/f", ["old.test/f"]])
+async def test_the_former_name_of_a_finalizer(server, formerly):
+    """When `set_finalizer` gets a former name, alone or in a list, it should remove that finalizer and keep the others."""
+    server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["old.test/f", "other.test/f"]}}, namespace="shop")
+    async with stepping(server) as step:
+        result = await step(lambda context: context.set_finalizer("new.test/f", present=True, formerly=formerly))
+    assert result.metadata.finalizers == ("other.test/f", "new.test/f")

@@ -247,7 +247,7 @@ class FinalizerPatch(MergePatch):
         assert reconcile.reconciled
         super().__init__(reconcile, reconcile.reconciled.resource, reconcile.key, {}, digest=hash((name, present)))
         self._added = [name] if present else []
-        self._removed = {name, *formerly}
+        self._removed = {name, formerly} if isinstance(formerly, str) else {name, *formerly}
 
     async def choose_base(self) -> Base:
         """Return the state that this reconcile last saw, on which the controller based its decision."""
