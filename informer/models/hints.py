@@ -242,6 +242,8 @@ class ShapeBuilder:
 
     def _require_plain(self, hint: Any) -> None:
         """Raise TypeError if a hint contains a class that msgspec cannot read, or would not read by our rules."""
+        if get_origin(hint) is Literal:
+            return  # it contains no class, and msgspec 0.18 cannot inspect a Literal that includes None
         for info in _nested_types(msgspec.inspect.type_info(hint), set()):
             if isinstance(info, msgspec.inspect.DataclassType):
                 raise TypeError(f"{info.cls.__name__} stands in a tuple or a key; use a list or a class there")

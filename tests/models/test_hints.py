@@ -14,6 +14,7 @@ from datetime import UTC, date, datetime, timedelta
 from ipaddress import IPv4Address
 from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 
+import attr
 import attrs
 import msgspec
 import pytest
@@ -23,6 +24,13 @@ from informer.models.reader import Reader, UnfitError
 from tests.models.reading import REQUIRED, THINGS, each_library, make, named, problems, read, thing
 
 T = TypeVar("T")
+
+needs_converter_class = pytest.mark.skipif(
+    not hasattr(attrs, "Converter"), reason="attrs.Converter is new in attrs 24.1"
+)
+needs_boolean_literals = pytest.mark.skipif(
+    [*map(int, msgspec.__version__.split(".")[:2])] < [0, 22], reason="msgspec reads Literal[True] from 0.22 on"
+)
 
 
 def holder(hint: Any, library: str = "attrs") -> type:
@@ -65,7 +73,7 @@ class Box(Generic[T]):
     [
         (Literal["a", "b"], "one of a, b", ("string",)),
         (Literal["a"], "a", ("string",)),
-        (Literal[True], "true", ("boolean",)),
+        pytest.param(Literal[True], "true", ("boolean",), marks=needs_boolean_literals),
         (Level, "one of 1, 2", ("integer",)),
         (tuple[int, str], "a list", ("array",)),
         (dict[str, int], "an object", ("object",)),
@@ -317,7 +325,6 @@ def test_single_class_with_an_optional_tag():
         (tuple[int, ...], lambda it: (*it,), None, ()),
         (Any, lambda it: [it], None, [None]),
         (IPv4Address | None, lambda it: it and IPv4Address(it), None, None),
-        (int, attrs.Converter(lambda it, _: it + 1, takes_self=True), 1, 2),
     ],
 )
 def test_input_of_a_converter(hint, converter, value, expected):
@@ -331,7 +338,6 @@ def test_input_of_a_converter(hint, converter, value, expected):
         (int, lambda it: it, "5"),
         (dict[str, int], lambda it: {**it}, {"a": "5"}),
         (dict[str, int], dict, [["a", 5]]),
-        (int, attrs.Converter(lambda it, _: int(it), takes_field=True), "5"),
         (int, lambda it: it + 1, None),
         (IPv4Address, IPv4Address, "a"),
     ],
@@ -342,6 +348,15 @@ def test_converter_that_repairs_nothing(hint, converter, value):
     assert problem.path[0] == "it"
 
 
+@needs_converter_class
+def test_converter_with_more_arguments():
+    """When a converter also takes the instance or the field, it should get only values that fit the attribute's hint."""
+    assert read(converted(int, attrs.Converter(lambda it, _: it + 1, takes_self=True)), {"it": 1}).it == 2
+    (problem,) = problems(converted(int, attrs.Converter(lambda it, _: int(it), takes_field=True)), {"it": "5"})
+    assert problem.path[0] == "it"
+
+
+@needs_converter_class
 def test_converter_is_not_tried_without_its_instance():
     """When a converter takes the instance, it should run once per instance and never with a single argument."""
     calls = []
@@ -369,7 +384,7 @@ def test_converter_that_accepts_strings_and_bytes():
 
 def test_attrs_type_argument():
     """When attrs is given `type=` instead of an annotation, that type should apply; without either, any value."""
-    model = attrs.make_class("Spec", {"size": attrs.field(type=int), "free": attrs.field()})
+    model = attrs.make_class("Spec", {"size": attr.ib(type=int), "free": attrs.field()})
     assert named(model, {"size": "1", "free": "1"}) == [("size", '"1"')]
 
 
