@@ -160,17 +160,22 @@ class _Search:
             )
 
     async def _plan(self, errors: Sequence[Clues]) -> Plan:
-        resource = self.options.resource and await resolve(self._api, self.options.resource, server=self.cluster)
-        if resource:
-            # The user's RESOURCE outweighs any other kind that a record only mentions.
-            kind = Kind(resource.group, resource.version, resource.plural, resource.kind, resource.namespaced)
-            self.errors = mentions.resolve(errors, [kind])
-            if all(is_named(resource, clues) for clues in errors):
-                return Plan.for_resource(self.errors, resource, ())
+        if self.options.resource:
+            resource = await resolve(self._api, self.options.resource, server=self.cluster)
+            return await self._plan_for_resource(errors, resource)
+        return await self._plan_for_cluster(errors)
+
+    async def _plan_for_resource(self, errors: Sequence[Clues], resource: Resource) -> Plan:
+        # The user's RESOURCE outweighs any other kind that a record only mentions.
+        kind = Kind(resource.group, resource.version, resource.plural, resource.kind, resource.namespaced)
+        self.errors = mentions.resolve(errors, [kind])
+        needs_discovery = not all(is_named(resource, clues) for clues in errors)
+        kinds = await _listable_kinds(Discovery(self._api)) if needs_discovery else []
+        return Plan.for_resource(self.errors, resource, kinds)
+
+    async def _plan_for_cluster(self, errors: Sequence[Clues]) -> Plan:
         discovery = Discovery(self._api)
-        kinds = [kind for kinds in await discovery.everything() for kind in kinds if "list" in kind.verbs]
-        if resource:
-            return Plan.for_resource(self.errors, resource, kinds)
+        kinds = await _listable_kinds(discovery)
         self.errors = mentions.resolve(errors, kinds)
         plan = Plan.for_cluster(errors, kinds)
         if plan.everywhere:
@@ -341,3 +346,7 @@ def _notes(log: Log, search: _Search) -> Iterator[str]:
             yield f"more objects of {found.resource} may be possible than are shown; -n and -l narrow the search"
         if found.report.bad and not found.options:
             yield f"no --check knows the rule that these {found.resource.plural} break; the same --error finds them again"
+
+
+async def _listable_kinds(discovery: Discovery) -> list[Kind]:
+    return [kind for kinds in await discovery.everything() for kind in kinds if "list" in kind.verbs]
