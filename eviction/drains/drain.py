@@ -115,7 +115,7 @@ async def drain(
             of its last ready pod until a replacement is ready. This is best effort and no substitute for a PDB. The
             wait ends if no replacement is created or can be scheduled. If the replacement does not become ready, it
             ends about a minute after the other replicas have terminated or after the last eviction of any pod,
-            whichever is later. It always ends early enough for the pod to terminate before the deadline.
+            whichever is later. It ends earlier if the pod needs the time to terminate before the deadline.
         ignore_daemonsets: Leave DaemonSet pods on the node. If False, such a pod fails the node's drain, as in kubectl.
             A running DaemonSet pod is never evicted.
         wait_for_volumes: After the pods are gone, wait until their volumes are detached from the node. The volumes of

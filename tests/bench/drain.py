@@ -216,9 +216,9 @@ def document(results: dict[str, Any]) -> str:
         head = "| {nodes} nodes, {pods:,} pods, {budgets} budgets | seconds | evicted | refused | requests | CPU seconds | load average |"
         lines += [head.format(**large), "| --- | --: | --: | --: | --: | --: | --: |"]
         for key, name in (
-            ("closed", f"one budget closed: until the {large['free']} nodes without its pods are drained"),
-            ("open", "the same without that budget's pods"),
-            ("waiting", "waiting for the closed budget afterwards"),
+            ("closed", f"one PDB blocks: until the {large['free']} nodes without its pods are drained"),
+            ("open", "the same without that PDB's pods"),
+            ("waiting", "waiting for the blocking PDB afterwards"),
         ):
             lines += [f"| {name} | {' | '.join(f'{value:,}' for value in large[key].values())} |"]
         theirs = "In {kubectl[seconds]:.0f} s, kubectl drains {kubectl[nodes]} of the {free} nodes. {machine}"

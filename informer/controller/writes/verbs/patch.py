@@ -247,6 +247,7 @@ class FinalizerPatch(MergePatch):
         assert reconcile.reconciled
         super().__init__(reconcile, reconcile.reconciled.resource, reconcile.key, {}, digest=hash((name, present)))
         self._added = [name] if present else []
+        # `Controller.finalizer` rejects a single string, but `set_finalizer` has always accepted one as a name.
         self._removed = {name, formerly} if isinstance(formerly, str) else {name, *formerly}
 
     async def choose_base(self) -> Base:
