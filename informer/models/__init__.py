@@ -7,7 +7,7 @@ Once per model, when the informer is created:
 2. `hints` turns the type hint of each attribute into a *shape*, an object that reads and validates one JSON value.
    The shapes are in `shapes`, `unions`, `class_shape` and `converters`. `leaves` declares the types that are parsed
    from strings, such as `Duration`. A pydantic class is a single shape, because pydantic reads everything inside it
-   (`pydantic_models`).
+   (`pydantic/models.py`).
 
 For each object, in `reader`:
 
@@ -17,7 +17,7 @@ For each object, in `reader`:
 
 For each write that contains an instance:
 
-5. The controller's encoder converts the instance to JSON (`encoded`, `pydantic_json`).
+5. The controller's encoder converts the instance to JSON (`encoded`, `pydantic/json.py`).
 6. `write_back` compares that JSON with the stored object, so that the request changes only what the caller changed.
 
 `decode_errors` serves informers that use `decode=` instead of a model: it finds the field that an exception is about.

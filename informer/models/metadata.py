@@ -8,7 +8,7 @@ import msgspec
 
 from informer.codec.metadata import ObjectMeta
 from informer.core.objects import make_key
-from informer.models.pydantic_types import schema
+from informer.models.pydantic.types import schema
 
 
 class Metadata(ObjectMeta, gc=False, frozen=True, rename="camel"):

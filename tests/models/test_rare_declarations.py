@@ -5,8 +5,8 @@ from typing import Annotated, Any
 
 import pytest
 
-from informer.models import pydantic_schemas
 from informer.models.list_items import pair_items
+from informer.models.pydantic import schemas as pydantic_schemas
 from informer.models.reader import Reader
 from tests.controller.operating import CONFIG_MAPS, WEBSITES, once
 from tests.controller.writes.stepping import warnings

@@ -18,11 +18,11 @@ from uuid import UUID
 
 from attrs import Factory, define
 
-from informer.models import pydantic_schemas
 from informer.models.expected import LIST, OBJECT, Expected, any_of, of_hint
-from informer.models.pydantic_schemas import PydanticField, Schema
-from informer.models.pydantic_spelling import SpellingCheck
-from informer.models.pydantic_types import OWN_TYPE
+from informer.models.pydantic import schemas as pydantic_schemas
+from informer.models.pydantic.schemas import PydanticField, Schema
+from informer.models.pydantic.spelling import SpellingCheck
+from informer.models.pydantic.types import OWN_TYPE
 
 # The following tables are keyed by the `type` of a core schema.
 _SCALARS: Mapping[str, type] = {

@@ -1,4 +1,4 @@
-"""Warn about misspelled keys in a pydantic class, by the rules in `spelling`. `keys` does so for other classes."""
+"""Warn about misspelled keys in a pydantic class, by the rules in `models.spelling`. `keys` does so for other classes."""
 
 from __future__ import annotations
 

@@ -23,14 +23,15 @@ from attrs import define
 from msgspec import Raw
 
 from informer.core.problems import Path, Problem
-from informer.models import decode_errors, pydantic_schemas
+from informer.models import decode_errors
 from informer.models.classes import camel
 from informer.models.expected import object_problem
-from informer.models.pydantic_errors import ErrorDetails, PendingError, locate
-from informer.models.pydantic_input import MAX_SUSPECTS, Normalizer
-from informer.models.pydantic_nodes import Node, NodeTree
-from informer.models.pydantic_precheck import Precheck
-from informer.models.pydantic_schemas import PydanticField
+from informer.models.pydantic import schemas as pydantic_schemas
+from informer.models.pydantic.errors import ErrorDetails, PendingError, locate
+from informer.models.pydantic.input import MAX_SUSPECTS, Normalizer
+from informer.models.pydantic.nodes import Node, NodeTree
+from informer.models.pydantic.precheck import Precheck
+from informer.models.pydantic.schemas import PydanticField
 from informer.models.shapes import MAX_PROBLEMS, Shape
 from informer.models.spelling import warn_of_timedelta
 

@@ -3,7 +3,7 @@
 - Null means the same as absent. It is removed, kept, or replaced by an empty list or map, as each field requires.
 - Unknown fields are ignored, so they are removed for a class that forbids them.
 - Values are not coerced. That cannot be arranged by editing the JSON, so values that pydantic might coerce are only
-  collected here, and `pydantic_models` checks them with pydantic's strict mode.
+  collected here, and `models` checks them with pydantic's strict mode.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from msgspec import Raw
 
 from informer.core.problems import Path
 from informer.models.fast_path import RAW_NULL
-from informer.models.pydantic_nodes import Node
-from informer.models.pydantic_precheck import Precheck
+from informer.models.pydantic.nodes import Node
+from informer.models.pydantic.precheck import Precheck
 from informer.models.shapes import MAX_PROBLEMS, split_object
 
 MAX_SUSPECTS = 3 * MAX_PROBLEMS

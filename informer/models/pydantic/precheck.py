@@ -1,7 +1,7 @@
 """The fast path for pydantic classes: recognize, in one pass of msgspec, the objects that need no normalization.
 
 Most objects have no null that matters, no value that pydantic would coerce, and no key that is misspelled. pydantic can
-be given their JSON as it is, which takes half the time of normalizing it first (`pydantic_input`).
+be given their JSON as it is, which takes half the time of normalizing it first (`input`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from attrs import Factory, define
 from msgspec import Raw
 
 from informer.models.fast_path import MAX_IGNORED_KEYS, can_be_struct_key
-from informer.models.pydantic_nodes import Node
+from informer.models.pydantic.nodes import Node
 
 _ANY_BUT_NULL = (str, int, float, bool, list, dict)
 _ONLY_NULL = type(None)
