@@ -1,0 +1,41 @@
+"""Which part of `controller/writes` may import which."""
+
+from __future__ import annotations
+
+from tests.test_imports import imported_modules, modules
+
+PREFIX = "informer.controller.writes."
+
+# From the ground up. A folder or module may import from the rows above its own, and a folder also from itself.
+LAYERS = [
+    ["__init__", "canonical", "conditions", "events", "managed_fields"],
+    ["noop", "send"],
+    ["observed_state", "record"],
+    ["calls"],
+    ["reconcile_writer"],
+    ["encode", "migration", "ownership"],
+    ["verb"],
+    ["pipeline", "verbs"],
+]
+ROW = {name: number for number, row in enumerate(LAYERS) for name in row}
+
+
+def part(module):
+    return module.removeprefix(PREFIX).partition(".")[0]
+
+
+def test_every_part_has_a_row():
+    """When a module or folder is added to `controller/writes` or removed, it should be so in the table too."""
+    assert {part(module) for module in modules("informer") if module.startswith(PREFIX)} == ROW.keys()
+
+
+def test_imports_point_one_way():
+    """When one part of `controller/writes` imports another, that other part should be in an earlier row."""
+    imports = {
+        (part(module), part(other))
+        for module, others in imported_modules("informer").items()
+        for other in others
+        if module.startswith(PREFIX) and other.startswith(PREFIX)
+    }
+    assert ("pipeline", "verb") in imports
+    assert [(one, other) for one, other in imports if one != other and ROW[other] >= ROW[one]] == []
