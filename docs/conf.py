@@ -27,6 +27,8 @@ release = metadata.version("kube-informer")
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton"]
 myst_enable_extensions = ["alert", "colon_fence", "deflist"]  # "alert" renders GitHub's `> [!WARNING]` as a box
 myst_heading_anchors = 3
+source_suffix = dict.fromkeys([".md", ".py", ".crd.yaml"], "markdown")  # each example becomes a page
+include_patterns = ["**.md", "examples/*"]
 exclude_patterns = ["_build"]
 default_role = "code"  # docstrings write `name`, as Markdown does
 
@@ -58,6 +60,8 @@ nitpick_ignore_regex = [
     (r"py:.*", r"([a-z_]+\.)*_[\w.]+"),
 ]
 
+_DOCS = Path(__file__).parent
+_CHANGELOG = _DOCS.parent / "CHANGELOG.md"
 _TABLE = re.compile(r"From `(.*)`:\n\n((?:\|.*\n)+)")
 # How the pages call instances, as in `context.apply`.
 _INSTANCES = {
@@ -91,7 +95,7 @@ def _entries(module: str, table: str) -> Iterator[Entry]:
         )
 
 
-_PAGES = sorted(Path(__file__).with_name("reference").glob("*.md"), reverse=True)
+_PAGES = sorted(_DOCS.glob("reference/*.md"), reverse=True)
 _ENTRIES = [entry for page in _PAGES for table in _TABLE.findall(page.read_text()) for entry in _entries(*table)]
 # By the object: one that two packages export is documented once.
 PUBLIC = {id(entry.value): entry for entry in reversed(_ENTRIES)}
@@ -165,22 +169,46 @@ def _without_fences(lines: list[str]) -> list[str]:
     return found
 
 
-def _add_to_page(_app: Any, name: str, source: list[str]) -> None:
+def _add_to_page(app: Any, name: str, source: list[str]) -> None:
     """Add what a code host would show as raw directives. A link out of docs/ becomes the path of its file."""
-    source[0] = re.sub(r"\[([^]]*)\]\((?:\.\./)+(tests/.*?)\)", r"\1 (`\2`)", source[0])
-    if name == "index":
-        source[0] += "".join(_sidebar(section) for section in source[0].split("\n## ")[1:])
-    elif name == "reference":
-        pages = "\n".join(re.findall(r"\]\((reference/.*?)\.md\)", source[0]))
-        source[0] += f"\n```{{toctree}}\n:hidden:\n\n{pages}\n```\n"
+    text = source[0]
+    if name == "changelog":
+        app.env.note_dependency(_CHANGELOG)
+        text = _CHANGELOG.read_text().replace("](docs/", "](")
+    elif name.startswith("examples/"):
+        text = _example(Path(app.env.doc2path(name)))
     elif name.startswith("reference/"):
-        source[0] += "".join(_details(entry) for table in _TABLE.findall(source[0]) for entry in _entries(*table))
+        text += "".join(_details(entry) for table in _TABLE.findall(text) for entry in _entries(*table))
+    text = re.sub(r"\[([^]]*)\]\((?:\.\./)+(tests/.*?)\)", r"\1 (`\2`)", text)
+    source[0] = text + "".join(_toctree(caption, pages) for caption, pages in sidebar(name).items())
 
 
-def _sidebar(section: str) -> str:
-    """The pages that a section of the index links to, in its order."""
-    pages = "\n".join(re.findall(r"\]\((.*?)\.md\)", section))
-    return f"\n```{{toctree}}\n:hidden:\n:caption: {section.splitlines()[0]}\n\n{pages}\n```\n"
+def _example(file: Path) -> str:
+    """Return a page that shows a program. Its title is the text of the link to it in examples.md."""
+    (title,) = re.findall(rf"\[([^]]*)\]\(examples/{file.name}\)", (_DOCS / "examples.md").read_text())
+    download = f"Download {{download}}`{file.name}`."
+    return f"# {title[0].upper()}{title[1:]}\n\n{download}\n\n```{file.suffix[1:]}\n{file.read_text()}```\n"
+
+
+def sidebar(page: str) -> dict[str, list[str]]:
+    """Return the pages that the sidebar shows under a page, by caption.
+
+    Each section of index.md is a caption. A list whose introduction links to a guide is folded under that guide
+    instead. The pages in reference/ and examples/ are folded under the page that has the folder's name.
+    """
+    if page in {"reference", "examples"}:
+        return {"": re.findall(rf"\]\(({page}/\w+)\.", (_DOCS / f"{page}.md").read_text())}
+    lists = re.findall(r"^(.+)\n\n((?:- .*\n)+)", (_DOCS / "index.md").read_text(), re.MULTILINE)
+    pages = {introduction: re.findall(r"^- .*?\((.*?)\.md\)", items, re.MULTILINE) for introduction, items in lists}
+    if page == "index":
+        return {line.removeprefix("## "): names for line, names in pages.items() if line.startswith("## ")}
+    folded = [name for line, names in pages.items() if f"]({page}.md)" in line for name in names]
+    return {"": folded} if folded else {}
+
+
+def _toctree(caption: str, pages: list[str]) -> str:
+    options = f":caption: {caption}\n" if caption else ""
+    return f"\n```{{toctree}}\n:hidden:\n{options}\n" + "".join(f"/{page}\n" for page in pages) + "```\n"
 
 
 def _details(entry: Entry) -> str:
