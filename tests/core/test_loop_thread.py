@@ -1,0 +1,177 @@
+"""The private thread that runs asyncio code for blocking callers. tests/blocking has the cases that need a process."""
+
+import asyncio
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing
+from contextvars import ContextVar
+
+import pytest
+
+from informer import InformerError
+from informer.core.loop_thread import LoopThread
+from tests.processes import SECONDS, interruptible
+
+
+@pytest.fixture(autouse=True)
+def _no_thread_is_left():
+    before = set(threading.enumerate())
+    yield
+    assert set(threading.enumerate()) <= before
+
+
+@asynccontextmanager
+async def resource(events):
+    task = asyncio.current_task()
+    events.append("entered")
+    yield "value"
+    assert asyncio.current_task() is task
+    events.append("exited")
+
+
+def started(events=None):
+    thread = LoopThread(resource([] if events is None else events), "the test's loop")
+    thread.start()
+    return closing(thread)
+
+
+def interrupt():
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+
+def test_lifetime():
+    """When it is started and closed, it should enter and exit the context manager, and reject calls afterwards."""
+    events = []
+    with started(events) as thread:
+        assert (thread.value, events, thread.problem) == ("value", ["entered"], "")
+        assert thread.call(lambda: thread.is_current)
+        assert not thread.is_current
+    assert events == ["entered", "exited"]
+    thread.close()
+    with pytest.raises(InformerError, match="the test's loop cannot be used: it was closed"):
+        thread.call(int)
+
+
+def test_failed_start():
+    """When entering fails, it should raise that exception from start."""
+
+    @asynccontextmanager
+    async def failing():
+        raise OSError("no such file")
+        yield
+
+    with pytest.raises(OSError, match="no such file"):
+        LoopThread(failing(), "it").start()
+
+
+def test_interrupted_start():
+    """When Ctrl-C arrives while entering hangs, it should cancel the entering."""
+
+    @asynccontextmanager
+    async def hanging():
+        interrupt()
+        await asyncio.Event().wait()
+        yield
+
+    thread = LoopThread(hanging(), "it")
+    with interruptible(), pytest.raises(KeyboardInterrupt):
+        thread.start()
+
+
+def test_failed_exit():
+    """When exiting fails, it should raise that exception from the first close only."""
+
+    @asynccontextmanager
+    async def failing():
+        yield
+        raise OSError("disk full")
+
+    thread = LoopThread(failing(), "it")
+    thread.start()
+    with pytest.raises(OSError, match="disk full"):
+        thread.close()
+    thread.close()
+
+
+def test_context_and_errors():
+    """When a call runs, it should see the caller's context variables and pass its exception to the caller."""
+    variable = ContextVar("variable")
+    variable.set(7)
+    with started() as thread:
+        assert thread.call(variable.get) == 7
+        with pytest.raises(ZeroDivisionError):
+            thread.call(divmod, 1, 0)
+        with pytest.raises(RuntimeError, match="from its own thread"):
+            thread.call(thread.call, int)
+
+
+def test_call_back():
+    """When a call calls back, it should run the function in the calling thread, which may make further calls."""
+    with started() as thread:
+        assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()
+        assert thread.run(lambda call_back: call_back(thread.call, abs, -1)) == 1
+        with pytest.raises(ZeroDivisionError):
+            thread.run(lambda call_back: call_back(divmod, 1, 0))
+        with pytest.raises(RuntimeError, match="StopIteration"):
+            thread.run(lambda call_back: call_back(next, iter(())))
+
+
+@pytest.mark.parametrize("where", ["waiting", "callback"])
+def test_ctrl_c(where):
+    """When the caller is interrupted, it should cancel the call and execute the callbacks of its cleanup first."""
+    events = []
+
+    async def call(call_back):
+        try:
+            if where == "callback":
+                await call_back(signal.raise_signal, signal.SIGINT)
+            else:
+                interrupt()
+            await asyncio.Event().wait()
+        finally:
+            await call_back(events.append, "cleaned up")
+
+    with started() as thread:
+        with interruptible(), pytest.raises(KeyboardInterrupt):
+            thread.run(call)
+        assert events == ["cleaned up"]
+        assert thread.call(abs, -1) == 1
+
+
+def test_close_during_a_call():
+    """When another thread closes it during a call, it should end that call with an error."""
+    waiting = threading.Event()
+
+    async def call(_):
+        waiting.set()
+        await asyncio.Event().wait()
+
+    with ThreadPoolExecutor() as pool, started() as thread:
+        result = pool.submit(thread.run, call)
+        assert waiting.wait(SECONDS)
+        thread.close()
+        with pytest.raises(InformerError, match="it was closed"):
+            result.result(SECONDS)
+
+
+def test_system_exit_on_the_loop():
+    """When code on the loop calls sys.exit(), it should raise that in the caller and reject later calls."""
+
+    def leave():
+        raise SystemExit(3)
+
+    thread = LoopThread(resource([]), "it")
+    thread.start()
+    with pytest.raises(SystemExit):
+        thread.call(leave)
+    with pytest.raises(InformerError, match=r"its thread has ended with SystemExit\(3\)"):
+        thread.run(lambda _: asyncio.Event().wait())
+    with pytest.raises(SystemExit):
+        thread.close()
+
+
+def test_jobs():
+    """When the loop runs a job in its default executor, it should use a daemon thread."""
+    with started() as thread:
+        assert thread.run(lambda _: asyncio.to_thread(threading.current_thread)).daemon
