@@ -61,3 +61,22 @@ def test_digits_of_a_quantity():
     assert int(Quantity("1e1000")) == 10**1000
     with pytest.raises(OverflowError):
         int(Quantity("1e1001"))
+
+
+def test_quantity_as_the_right_operand():
+    """When only the right operand is a quantity, the order should be kept, and the result should have its notation."""
+    assert str(4096 - Quantity("1Ki")) == "3Ki"
+    assert str(Quantity(0) + Quantity("1Ki")) == "1Ki"
+    assert str(Quantity(0) + 1024) == "1024"
+
+
+def test_quantity_compared_with_another_type():
+    """When a quantity is ordered against a string, it should raise TypeError and not parse the string."""
+    with pytest.raises(TypeError):
+        _ = Quantity(1) < "2"
+
+
+def test_largest_binary_quantity():
+    """When a binary quantity exceeds an int64, it should be capped as in Go, and a larger sum should be decimal."""
+    assert str(Quantity("8Ei")) == "9223372036854775807"
+    assert str(Quantity("4Ei") * 2) == "9223372036854775808"

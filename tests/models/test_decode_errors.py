@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from informer.models.decode_errors import problems_of
+from tests.models.reading import REQUIRED, make
 
 
 class Group(msgspec.Struct):
@@ -207,3 +208,28 @@ def test_no_command_for_a_whole_that_has_good_values(spec, wanted, why):
     (problem,) = problems_of(caught.value, raw)
     assert problem.path == ("spec",)
     assert why in problem.no_command
+
+
+def test_invalid_key_at_the_root_of_a_decoder():
+    """When a `decode=` function rejects a key of the object itself, the problem should quote none of the object."""
+    raw = b'{"password": 1}'
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(raw, type=dict[int, int])
+    assert [(one.path, one.value) for one in problems_of(caught.value, raw, None)] == [((), "")]
+
+
+def test_decoder_error_below_a_map_that_lacks_the_path():
+    """When the path of a `decode=` error cannot be followed into an inner map, the outer map should be blamed."""
+    hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(b'{"it": {"a": {"sizes": {"b": "c"}}}}', type=hint)
+    assert [one.path for one in problems_of(caught.value, b'{"it": {"a": {}}}', None)] == [("it",)]
+
+
+def test_decoder_error_about_another_document():
+    """When a `decode=` function fails at a path that the object lacks, the problem should be about the whole object."""
+    with pytest.raises(msgspec.ValidationError) as caught:
+        msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))
+    (problem,) = problems_of(caught.value, b'{"spec": {}}', None)
+    assert problem.path == ()
+    assert "Expected `int`, got `str` - at `$.size`" in problem.reason

@@ -514,3 +514,9 @@ def test_missing_field_with_a_converter():
     """When a converted attribute is absent, it should be missing, and be described by its type."""
     (problem,) = problems(converted(int, round), {})
     assert (problem.reason, problem.expected) == ("required and missing", "an integer")
+
+
+def test_an_unhashable_annotation():
+    """When the items of a list are annotated with a dict, which makes the hint unhashable, they should be read."""
+    model = make("attrs", sizes=(list[Annotated[int, {"unit": "GiB"}]], REQUIRED))
+    assert read(model, {"sizes": [1]}).sizes == [1]

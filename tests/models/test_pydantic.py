@@ -8,7 +8,9 @@ from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 import pytest
 
 from informer import Duration, Metadata
+from informer.models.pydantic import schemas as pydantic_schemas
 from informer.models.reader import Reader
+from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, THINGS, make, named, problems, read
 
 pydantic = pytest.importorskip("pydantic")
@@ -292,3 +294,84 @@ def test_generic_dataclass():
 def test_null_under_the_name_of_an_aliased_field(setting):
     """When a class accepts names beside aliases, null under the name should count as absent."""
     assert read(model(int, pydantic.Field(4, alias="other"), **{setting: True}), {"it": None}).it == 4
+
+
+def test_absent_nullable_field_of_a_pydantic_model():
+    """When a required `X | None` field of a pydantic model is absent, it should be read as None."""
+    assert read(make("pydantic", size=(int | None, REQUIRED)), {}).size is None
+
+
+def test_coercion_under_an_alias_path():
+    """When a pydantic field with an `AliasPath` asks for coercion, a number in a string should be accepted."""
+    size = pydantic.Field(validation_alias=pydantic.AliasPath("disk", "size"), strict=False)
+    assert read(pydantic.create_model("Spec", size=(int, size)), {"disk": {"size": "5"}}).size == 5
+
+
+def test_pydantic_dataclass_with_aliases_and_underscores():
+    """When a nested dataclass names its keys with aliases, its `node_name` should not keep pydantic from reading it."""
+
+    @pydantic.dataclasses.dataclass
+    class Place:
+        node_name: str = pydantic.Field("", alias="host")
+
+    @pydantic.dataclasses.dataclass
+    class Spec:
+        place: Place
+        size: Annotated[int, pydantic.Field(strict=False)]
+
+    assert read(Spec, {"place": {"host": "a"}, "size": "5"}) == Spec(Place(host="a"), 5)
+
+
+core_schema = pytest.importorskip("pydantic_core").core_schema
+typing_extensions = pytest.importorskip("typing_extensions")
+Loop = typing_extensions.TypeAliasType("Loop", "int | Loop")
+
+
+def test_a_union_with_one_choice():
+    """When a custom schema is a union with one choice, a problem inside it should have its whole path."""
+    union = pydantic.GetPydanticSchema(lambda source, handler: core_schema.union_schema([handler(source)]))
+    model = make("pydantic", part=(Annotated[make("pydantic", size=(int, 0)), union], REQUIRED))
+    assert named(model, {"part": {"size": "many"}}) == [("part.size", '"many"')]
+
+
+def test_an_alias_that_is_its_own_branch():
+    """When a pydantic field has an alias that lists itself as a branch, the model should still be read."""
+    assert read(make("pydantic", size=(Loop, REQUIRED)), {"size": 1}).size == 1
+
+
+def test_an_absent_field_below_a_forgiving_validator():
+    """When a validator hides errors, an absent field that accepts None should still be None, and cause no error."""
+
+    def or_none(value, handler):
+        try:
+            return handler(value)
+        except pydantic.ValidationError:
+            return None
+
+    part = make("pydantic", size=(int | None, REQUIRED))
+    model = make("pydantic", part=(Annotated[part, pydantic.WrapValidator(or_none)], REQUIRED))
+    assert read(model, {"part": {}}).part == part(size=None)
+
+
+def test_optional_keys_of_a_typed_dict_in_pydantic():
+    """When a key of a TypedDict is not required, it should stay absent, and null should count as absent."""
+
+    class Part(typing_extensions.TypedDict, total=False):
+        size: int
+        note: str | None
+
+    assert read(make("pydantic", part=(Part, REQUIRED)), {"part": {"size": None}}).part == {}
+
+
+def test_a_class_that_a_function_validates():
+    """When the custom schema of a class has a function in place of its fields, the class should have no attributes."""
+    schema = core_schema.model_schema(make("pydantic"), core_schema.no_info_plain_validator_function(dict))
+    assert [*pydantic_schemas.fields(schema, {})] == []
+
+
+def test_a_typo_in_a_class_with_an_after_validator(caplog):
+    """When a validator runs only after the fields were read, it cannot rename keys, so a typo should get its warning."""
+    spec = Annotated[make("pydantic", "Spec", refersh=(str, "")), pydantic.AfterValidator(lambda value: value)]
+    read(make("pydantic", spec=(spec, REQUIRED)), {"spec": {"refresh": "1h"}})
+    (text,) = warnings(caplog)
+    assert "has 'refresh' instead" in text

@@ -301,3 +301,50 @@ def test_hyphens_in_a_class_that_names_its_keys(library, caplog):
     read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
     (text,) = warnings(caplog)
     assert "but an object has 'monitor-delay', whose value is lost. To fix it, name that key" in text
+
+
+def test_typo_in_a_later_pydantic_attribute(caplog):
+    """When the misspelled attribute of a pydantic model is not its first, there should still be a warning."""
+    read(make("pydantic", "Later", size=(int, 0), refersh=(int, 0)), {"refresh": 1})
+    assert "refersh" in caplog.text
+
+
+pydantic = pytest.importorskip("pydantic")
+
+
+def test_a_key_that_only_the_fast_path_has_read():
+    """When a later object is the first to have an optional key, a write should know that spelling and not guess."""
+    model = make("attrs", max_replicas=(int, 0))
+    reader = Reader(model, THINGS)
+    for value in ({}, {}, {"maxReplicas": 1}):
+        reader.read(thing(value))
+    assert reader.spellings(model, "max_replicas") == {"maxReplicas"}
+
+
+async def test_items_that_spell_a_key_differently(server):
+    """When the items of a list spell one key in two ways, each should keep its own spelling."""
+    item = make("attrs", name=(str, ""), pod_ip=(str, ""))
+    stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]}
+
+    def change(spec):
+        for one in spec.items:
+            one.pod_ip += "0"
+
+    found = await written_back(server, make("attrs", items=(list[item], REQUIRED)), stored, change)
+    assert found == {"items": [{"name": "a", "podIP": "10"}, {"name": "b", "podIp": "20"}]}
+
+
+@pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
+async def test_null_in_the_object_that_spells_a_key(server, hint, default):
+    """When the reconciled object has null for a list or map with a default, a child should still get its spelling."""
+    data = make("attrs", max_replicas=(str, ""))
+    spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))
+
+    def act(site, context):
+        return context.apply(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": site.spec.data})
+
+    found = await reconciled(
+        server, make("attrs", spec=(spec, REQUIRED)), {"extras": None, "data": {"MaxReplicas": "2"}}, act
+    )
+    assert found["spec"]["extras"] is None
+    assert server.objects(CONFIG_MAPS)[0]["data"] == {"MaxReplicas": "2"}

@@ -435,3 +435,47 @@ async def test_default_map_that_the_object_lacks(server):
     """When a default map is changed and the object has no such map, all its entries should be written."""
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
+
+
+async def test_none_in_place_of_a_default_factory(server):
+    """When the caller passes None for an attribute whose default is a factory, the stored value should be removed."""
+
+    @dataclasses.dataclass
+    class Site:
+        metadata: dict[str, Any]
+        spec: dict[str, Any] | None = dataclasses.field(default_factory=dict)
+
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
+    await once(server, lambda _, context: context.patch(Site({"name": "a"}, spec=None)))
+    assert "spec" not in server.objects(WEBSITES)[0]
+
+
+async def test_default_that_is_not_none_in_a_whole_object(server):
+    """When the caller passes None for an attribute with another default, the stored value should be removed."""
+    site = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(Any, "unset"))
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
+    await once(server, lambda _, context: context.patch(site(metadata={"name": "a"}, spec=None)))
+    assert "spec" not in server.objects(WEBSITES)[0]
+
+
+async def test_new_entry_with_none_in_a_map_of_an_item(server):
+    """When a list item's map has a default entry of None that the object lacks, the entry should not be written."""
+
+    @attrs.define
+    class Item:
+        size: int
+        limits: dict[str, int | None] = attrs.field(converter=lambda limits: {"cpu": None} | limits)
+
+    spec = make("attrs", items=(list[Item], REQUIRED))
+    stored = {"items": [{"size": 1, "limits": {"pods": 1}}]}
+    found = await written_back(server, spec, stored, lambda spec: spec.items[0].limits.update(pods=2))
+    assert found["items"] == [{"size": 1, "limits": {"pods": 2}}]
+
+
+async def test_a_default_in_a_template(server):
+    """When a nested class has metadata, as a pod template does, a field that is set back to 0 should be written."""
+    template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
+    stored = {"template": {"metadata": {"name": "t"}, "size": 3}}
+    spec = make("attrs", template=(template, REQUIRED))
+    found = await written_back(server, spec, stored, lambda spec: setattr(spec.template, "size", 0))
+    assert found == {"template": {"metadata": {"name": "t"}, "size": 0}}

@@ -13,9 +13,9 @@ from eviction.drains.send.volumes import ATTACHMENTS, CLAIMS
 from informer.testing import SubresourceCall, faults, match
 from informer.testing.eviction import BUDGETS, budget
 
+from .observing import damage, drainer_of, evicted_at, times_of
 from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
 from .test_commands import BROKEN, failure
-from .test_special_cases import damage, drainer_of, evicted_at, times_of
 
 UNTIL_READY = "disruption budget web allows no disruption until another of its pods is ready"
 ITS_TURN = "disruption budget web allows no disruption on this node yet: waits for its turn"

@@ -1,0 +1,87 @@
+"""How evictions are sent, and what follows from each response."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import EvictionThrottle, NodeProgress, drain
+from informer.testing import faults, match
+
+from .observing import drainer_of, times_of
+from .simulation import EVICTION, NODES, Simulation
+from .test_commands import FORBIDDEN, failure
+
+SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
+
+
+async def test_rejections_of_different_kinds(server: Simulation, api: Any) -> None:
+    """When a 403 follows two rejections of another kind, it should not count as the third 403 in a row."""
+    server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, SEVERAL, times=2)
+    server.faults.add(EVICTION, FORBIDDEN, times=2)
+    assert (await drain(api, "n0")).done
+
+
+async def test_a_pause_applies_to_every_pod(server: Simulation, api: Any) -> None:
+    """When the API server asks for a pause, pods that have not been tried should wait for its end, and say why."""
+    for node in server.nodes(2):
+        server.pod(node, node)
+    server.evictions.overload(retry_after=8)
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        progress = await drainer.step("n1")
+    assert progress.blocked == {"default/n1-1": "the API server is overloaded"}
+    assert (progress.requeue.delay or 0) >= 8
+    assert len(times_of(server, EVICTION)) == 1
+
+
+async def test_a_pod_that_was_gone_already(server: Simulation, api: Any) -> None:
+    """When the response says that the pod no longer exists, the drain should not claim to have evicted it."""
+    pod = server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, faults.Delay(2), times=None)
+    server.later(1, server.remove, pod)
+    assert (await drain(api, "n0")).nodes["n0"] == NodeProgress("n0", done=True)
+
+
+async def test_a_redirect(server: Simulation, api: Any) -> None:
+    """When a login proxy redirects every request, the drain should fail within seconds instead of waiting."""
+    server.nodes(1)
+    server.faults.add(match("get", NODES), faults.Answer(300, "log in"), times=None)
+    assert "not cordoned: 300" in str(await failure(api, "n0"))
+    assert server.elapsed == 3
+
+
+@pytest.mark.parametrize(("allowed", "times"), [(None, [1] * 5 + [2]), (6, [1, 2, 3, 4, 5, 6])])
+async def test_concurrent_evictions(server: Simulation, api: Any, allowed: int | None, times: list[int]) -> None:
+    """When responses are slow, a node should send five evictions at a time, but only one at a time under a PDB."""
+    if allowed:
+        server.budget("web", allowed)
+    for node in server.nodes(1) * 6:
+        server.pod(node)
+    server.faults.add(EVICTION, faults.Delay(1), times=None)
+    await drain(api, "n0")
+    assert [at for at, _ in server.asked] == times
+
+
+async def test_a_permanent_rejection_is_not_hammered(server: Simulation, api: Any) -> None:
+    """When evictions are forbidden, an operator's steps should retry twice quickly, and then back off."""
+    server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, FORBIDDEN, times=None)
+    async with drainer_of(api) as drainer:
+        for _ in range(10):
+            await drainer.step("n0")
+            await asyncio.sleep(1)
+    assert times_of(server, EVICTION) == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("own_throttle", "times"), [(False, [0, 5, 10]), (True, [0, 8])])
+async def test_the_default_retry_interval(server: Simulation, api: Any, own_throttle: bool, times: list[int]) -> None:
+    """When a webhook rejects a pod, it should be retried every five seconds, unless the caller brings a throttle."""
+    server.pod(*server.nodes(1))
+    server.evictions.deny("later")
+    throttle = EvictionThrottle(8, clock=asyncio.get_running_loop().time) if own_throttle else None
+    await failure(api, "n0", timeout=12, throttle=throttle)
+    assert times_of(server, EVICTION) == times

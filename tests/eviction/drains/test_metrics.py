@@ -1,0 +1,47 @@
+"""What the metrics of a drain count."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from prometheus_client import CollectorRegistry
+
+from eviction import EvictionMetrics, EvictionThrottle
+from informer.testing import faults
+from informer.testing.eviction import BUDGETS, budget
+
+from .observing import drainer_of
+from .simulation import EVICTION, Simulation
+
+
+async def test_what_is_counted(server: Simulation, api: Any) -> None:
+    """When a pod is gone before a slow response, and then the server is overloaded, the metrics should say so."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    nodes = server.nodes(2)
+    gone, _ = map(server.pod, nodes)
+    server.faults.add(EVICTION, faults.Delay(2))
+    server.later(1, server.remove, gone)
+    async with drainer_of(api, metrics=metrics) as drainer:
+        await drainer.step("n0")
+        server.evictions.overload(retry_after=9)
+        for _ in range(2):
+            await drainer.step("n1")
+    assert registry.get_sample_value("eviction_attempts_total", {"result": "gone"}) == 1
+    assert registry.get_sample_value("eviction_request_seconds_sum") == 2
+    assert registry.get_sample_value("eviction_throttled_total", {"reason": "overload"}) == 1
+
+
+async def test_the_resume_latency(server: Simulation, api: Any) -> None:
+    """When an operator steps one second after a PDB has begun to allow the eviction, that latency should be recorded."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+    server.pod(*server.nodes(1))
+    async with drainer_of(api, metrics=metrics) as drainer:
+        await drainer.step("n0")
+        server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
+        await asyncio.sleep(1)
+        await drainer.step("n0")
+    assert registry.get_sample_value("eviction_resume_latency_seconds_sum") == 1

@@ -1,0 +1,48 @@
+"""How long a critical pod waits for the other pods of its node."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from eviction import EvictionThrottle, drain
+from informer.testing import match
+
+from .observing import drain_for, evicted_at
+from .simulation import Simulation
+from .test_commands import BROKEN, failure
+
+CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
+
+
+async def test_a_critical_pod_beside_a_webhook(server: Simulation, api: Any) -> None:
+    """When a webhook holds back a pod whose PDB allows the eviction, a critical pod should not wait for that."""
+    server.budget("web", 1)
+    held, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
+    server.evictions.deny("later", when=lambda pod: pod["metadata"]["name"] == held)
+    await failure(api, "n0", timeout=20)
+    assert evicted_at(server, dns) == 0
+
+
+async def test_a_critical_pod_beside_a_failing_one(server: Simulation, api: Any) -> None:
+    """When another pod's evictions keep failing, a critical pod should wait for five seconds, but not much longer."""
+    failing, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
+    server.faults.add(match("create", name=failing), BROKEN, times=None)
+    await failure(api, "n0", timeout=40)
+    assert 5 <= (evicted_at(server, dns) or 0) <= 8
+
+
+async def test_a_critical_pod_beside_an_ignored_eviction(server: Simulation, api: Any) -> None:
+    """When an accepted eviction never takes effect, a critical pod should go after ten minutes."""
+    server.pod(*server.nodes(1), webhook="swallows")
+    dns = server.pod("n0", "dns", **CRITICAL)
+    await drain_for(610, api, "n0", throttle=EvictionThrottle(3600, clock=asyncio.get_running_loop().time))
+    assert evicted_at(server, dns) == 600
+
+
+async def test_a_critical_pod_beside_a_long_grace_period(server: Simulation, api: Any) -> None:
+    """When a pod uses more than ten minutes of its grace period, a critical pod should keep waiting for it."""
+    server.pod(*server.nodes(1), grace=900, stops_after=650)
+    dns = server.pod("n0", "dns", **CRITICAL)
+    await drain(api, "n0")
+    assert evicted_at(server, dns) == 650

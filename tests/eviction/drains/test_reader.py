@@ -1,0 +1,63 @@
+"""When a drain reads its node, and what it does if that fails."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import drain
+from informer.testing import faults, match
+
+from .observing import drainer_of, evicted_at, in_seconds, times_of
+from .simulation import NODES, Simulation
+from .test_commands import BROKEN
+
+
+async def test_a_failed_read_stops_evictions(server: Simulation, api: Any) -> None:
+    """When the node has been uncordoned and cannot be read, no pod should be evicted until it is cordoned again."""
+    server.budget("web", 0)
+    pod = server.pod(*server.nodes(1))
+    server.later(2, lambda: server.faults.add(match("get", NODES), BROKEN, times=3))
+    server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    server.later(3, server.budget, "web", 1)
+    await drain(api, "n0")
+    assert evicted_at(server, pod) == 9
+
+
+async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> None:
+    """When a step is cancelled while it reads an uncordoned node, the next step should read and cordon it."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(0.6)
+        assert (await drainer.step("n0")).detaching
+        server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
+        await asyncio.sleep(0.1)
+        server.faults.add(match("get", NODES), faults.NoAnswer())
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(drainer.step("n0"), 0.1)
+        await drainer.step("n0")
+    assert server.cordoned("n0")
+
+
+async def test_a_deadline_during_a_poll_for_volumes(server: Simulation, api: Any) -> None:
+    """When the deadline interrupts a poll of an empty node, the node should count as drained."""
+    server.pod(*server.nodes(1), detaches_after=900)
+    async with drainer_of(api) as drainer:
+        deadline = in_seconds(5)
+        for pause in (1, 2):
+            await drainer.step("n0", deadline=deadline)
+            await asyncio.sleep(pause)
+        server.faults.add(match("get", NODES), faults.NoAnswer())
+        assert (await drainer.step("n0", deadline=deadline)).done
+
+
+async def test_an_occasional_uncordon(server: Simulation, api: Any) -> None:
+    """When someone uncordons the node every 40 seconds, the drain should keep cordoning it."""
+    server.pod(*server.nodes(1), stops_after=170)
+    for number in range(1, 5):
+        server.later(40 * number, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    await drain(api, "n0")
+    assert times_of(server, match("patch", NODES)) == [0, 40, 80, 120, 160]

@@ -1,0 +1,95 @@
+"""How long the last ready pod of a workload waits for a replacement."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import EvictionThrottle, drain
+
+from .observing import drain_for, drainer_of, evicted_at
+from .simulation import GRACE, PODS, Simulation
+
+
+@pytest.mark.parametrize(
+    ("moves_to", "seconds"),
+    [(None, 3), (("", None), 3), (("spare", 6), 6), (("spare", None), 15)],
+    ids=["no replacement", "unschedulable", "ready after six seconds", "never ready"],
+)
+async def test_how_long_the_last_ready_pod_waits(server: Simulation, api: Any, moves_to: Any, seconds: int) -> None:
+    """When a replacement is starting, the last ready pod should wait for it, and otherwise only until one should exist."""
+    nodes = server.nodes(2)
+    _, last = (server.pod(node, stops_after=1, moves_to=moves_to, terminationGracePeriodSeconds=2) for node in nodes)
+    await drain(api, nodes, timeout=30)
+    assert evicted_at(server, last) == pytest.approx(seconds, abs=0.01 if moves_to != ("spare", 6) else 1)
+
+
+@pytest.mark.parametrize(("successor", "timeout_seconds", "seconds"), [(False, 7, 0), (False, 66, 31), (True, 84, 39)])
+async def test_time_for_the_last_ready_pod_to_end(
+    server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
+) -> None:
+    """When the other replica left on time, the wait should leave five seconds plus the grace periods that follow."""
+    nodes = server.nodes(2)
+    _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes)
+    if successor:
+        server.pod("n1", "storage", terminationGracePeriodSeconds=10)
+    await drain(api, nodes, timeout=timeout_seconds, last="app=storage")
+    assert evicted_at(server, last) == seconds
+
+
+async def test_the_selector_for_replacements(server: Simulation, api: Any) -> None:
+    """When replicas have labels of their own, or a webhook has removed all, only the shared ones should be listed."""
+    nodes = server.nodes(3)
+    server.pod("n0", webhook="takes over")
+    for node in nodes[1:]:
+        server.edit(server.pod(node), labels={"app": "web", "name": node, "controller-revision-hash": "1"})
+    await drain_for(2.5, api, nodes)
+    assert {one.query["labelSelector"] for one in server.lists(PODS) if one.query.get("labelSelector")} == {"app=web"}
+
+
+@pytest.mark.parametrize("first", ["has finished", "is evicted"])
+async def test_a_replica_that_is_not_ready(server: Simulation, api: Any, first: str) -> None:
+    """When the remaining replica is not ready, it should not wait, because it serves nothing."""
+    nodes = server.nodes(2)
+    other, last = (server.pod(node, stops_after=9) for node in nodes)
+    if first == "has finished":
+        server.edit(other, "Succeeded")
+    server.patch(PODS, last, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    await drain(api, nodes)
+    assert evicted_at(server, last) == 0
+
+
+async def test_busy_controllers(server: Simulation, api: Any) -> None:
+    """When many pods were just evicted, the last ready pod should give their controllers time to replace them all."""
+    nodes = server.nodes(2)
+    for _ in range(20):
+        server.pod("n0", "batch")
+    _, last = map(server.pod, nodes)
+    async with drainer_of(api, keep_one_ready=True) as drainer:
+        await drainer.step("n0")
+        while evicted_at(server, last) is None:
+            await drainer.step("n0")
+            await asyncio.sleep((await drainer.step("n1")).requeue.delay or 0)
+    assert evicted_at(server, last) == pytest.approx(21 * 0.1 + 2)
+
+
+async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) -> None:
+    """When another pod is evicted while a replacement is not ready, the last ready pod should wait a minute from then."""
+    nodes = server.nodes(3)
+    _, last = (server.pod(node, moves_to=("spare", None)) for node in nodes[:2])
+    server.budget("db", 0)
+    server.pod("n2", "db")
+    server.later(20, server.budget, "db", 1)
+    await drain(api, nodes)
+    assert evicted_at(server, last) == pytest.approx(20 + 0.1 + 62)
+
+
+async def test_a_replica_whose_eviction_is_ignored(server: Simulation, api: Any) -> None:
+    """When the other replica's eviction is accepted without effect, the last one should wait a default grace period."""
+    nodes = server.nodes(2)
+    server.pod("n0", webhook="swallows")
+    last = server.pod("n1")
+    await drain_for(40, api, nodes, throttle=EvictionThrottle(3600, clock=asyncio.get_running_loop().time))
+    assert evicted_at(server, last) == GRACE + 2

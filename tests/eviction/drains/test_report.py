@@ -1,0 +1,34 @@
+"""What the progress of a node says about pods that have not left."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from eviction import drain
+
+from .observing import drainer_of, in_seconds
+from .simulation import GRACE, PODS, Simulation
+from .test_commands import failure
+
+
+async def test_a_pod_with_finalizers(server: Simulation, api: Any) -> None:
+    """When a terminating pod has finalizers, the report should name them."""
+    server.edit(server.pod(*server.nodes(1), stops_after=None), finalizers=["a.test/x", "b.test/y"])
+    assert "(terminating, with finalizers a.test/x b.test/y)" in str(await failure(api, "n0", timeout=3))
+
+
+async def test_a_step_after_the_deadline_reports_untried_pods(server: Simulation, api: Any) -> None:
+    """When the deadline has passed before any eviction, the pods should be reported as not tried."""
+    server.pod(*server.nodes(1))
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0", deadline=in_seconds(0))).blocked == {"default/web-0": "not tried yet"}
+
+
+async def test_a_pod_that_was_terminating_before(server: Simulation, api: Any) -> None:
+    """When a pod on an unreachable node began terminating earlier, the wait should end with its grace period."""
+    server.delete(PODS, server.pod(*server.nodes(1), stops_after=None))
+    server.report("n0", "Unknown")
+    await asyncio.sleep(20)
+    await drain(api, "n0")
+    assert server.elapsed == GRACE + 1  # its deletion timestamp is rounded down

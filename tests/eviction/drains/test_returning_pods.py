@@ -1,0 +1,97 @@
+"""Which pods that tolerate the cordon stay on the node as replacements."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import drain
+from informer.testing import SubresourceCall, faults, match
+
+from .observing import drainer_of, times_of
+from .simulation import EVICTION, PODS, TOLERATES, Simulation
+from .test_commands import failure
+
+
+@pytest.mark.parametrize(
+    ("webhook", "stays"),
+    [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
+    ids=["accepted, and the pod is still running", "denied, and the pod is orphaned", "denied without any effect"],
+)
+async def test_a_new_pod_after_a_webhook(server: Simulation, api: Any, webhook: str, stays: bool) -> None:
+    """When a tolerating pod arrives after an eviction, it should stay only if that eviction can have caused it."""
+    server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
+    server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
+    assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == (("default/web-1",) if stays else ())
+
+
+async def test_a_replacement_that_only_a_list_shows(server: Simulation, api: Any) -> None:
+    """When an evicted pod is gone before it was ever seen terminating, its replacement should still stay."""
+    server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
+    server.faults.add(match("watch"), faults.DropEvents(), times=None)
+    assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == ("default/web-1",)
+
+
+async def test_a_replacement_before_the_response(server: Simulation, api: Any) -> None:
+    """When a replacement lands on another drained node while the eviction's response is delayed, it should stay."""
+
+    async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
+        response = await server.evictions(call)
+        await asyncio.sleep(3 if call.name.startswith("web") else 0)
+        return response
+
+    nodes = server.nodes(2)
+    server.add_subresource(PODS, "eviction", respond_late)
+    server.pod("n0", moves_to=("n1", 0), stops_after=5, tolerations=TOLERATES)
+    server.pod("n1", "db", stops_after=9)
+    assert (await drain(api, nodes, keep_one_ready=False)).nodes["n1"].left == ("default/web-2",)
+
+
+async def test_a_replacement_that_a_person_has_caused(server: Simulation, api: Any) -> None:
+    """When a person deletes a pod whose eviction a PDB has rejected, its replacement should have to leave."""
+    server.budget("web", 0)
+    pod = server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
+    server.later(2, server.delete, PODS, pod)
+    node = (await failure(api, "n0", timeout=10)).result.nodes["n0"]
+    assert (list(node.blocked), node.left) == (["default/web-1"], ())
+
+
+async def test_a_new_pod_of_another_workload(server: Simulation, api: Any) -> None:
+    """When a tolerating pod of another workload arrives after an eviction, it should not pass for the replacement."""
+    server.pod(*server.nodes(1), stops_after=5, tolerations=TOLERATES)
+    server.later(1, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
+    assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
+
+
+@pytest.mark.parametrize(
+    ("toleration", "stays"),
+    [
+        ({"key": "node.kubernetes.io/unschedulable"}, True),
+        ({"key": "node.kubernetes.io/unschedulable", "operator": "Equal", "value": "yes"}, False),
+        ({"key": "node.kubernetes.io/not-ready", "operator": "Exists"}, False),
+        ({"operator": "Exists", "effect": "NoExecute"}, False),
+    ],
+)
+async def test_tolerations(server: Simulation, api: Any, toleration: Any, stays: bool) -> None:
+    """When a pod returns to the node, it should be left there only if its toleration matches the cordon's taint."""
+    server.pod(*server.nodes(1), comes_back=True, tolerations=[toleration])
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        await asyncio.sleep(0.2)
+        assert bool((await drainer.step("n0")).left) is stays
+
+
+async def test_a_strict_drain_waits_for_a_returning_pod(server: Simulation, api: Any) -> None:
+    """When a tolerating pod does not return, a strict drain should end two seconds after the node became empty."""
+    server.pod(*server.nodes(1), tolerations=TOLERATES)
+    await drain(api, "n0", strict=True)
+    assert server.elapsed == 2.5
+
+
+async def test_a_pod_that_keeps_being_recreated(server: Simulation, api: Any) -> None:
+    """When a controller recreates its pod on the node, the drain should give up after exactly three evictions."""
+    server.pod(*server.nodes(1), comes_back=True)
+    await failure(api, "n0")
+    assert times_of(server, EVICTION) == [0, 1, 2]

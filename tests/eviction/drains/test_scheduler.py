@@ -1,0 +1,213 @@
+"""Which node gets a PDB's next disruption, when a probe is sent, and which nodes are woken."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import EvictionThrottle, drain
+from informer.testing import faults, match
+from informer.testing.eviction import BUDGETS, budget
+
+from .observing import drainer_of, evicted_at, times_of
+from .simulation import EVICTION, NODES, Simulation
+from .test_commands import BROKEN, FORBIDDEN, NEVER, failure
+
+
+def owned_by(name: str) -> list[dict[str, Any]]:
+    return [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": name, "controller": True}]
+
+
+async def test_a_pod_that_is_kept_ready_reserves_nothing(server: Simulation, api: Any) -> None:
+    """When a workload's last ready pod waits, a later node should use the disruption that their shared PDB allows."""
+    nodes = server.nodes(3)
+    server.budget("web", 1)
+    server.edit("web-elsewhere", ownerReferences=owned_by("another"))
+    server.pod("n0", stops_after=9)
+    server.pod("n1")
+    canary = server.pod("n2")
+    server.edit(canary, ownerReferences=owned_by("canary"))
+    await drain(api, nodes)
+    assert evicted_at(server, canary) == 2
+
+
+async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation, api: Any) -> None:
+    """When the evictions of the first node keep failing, the next node should get the disruption after five seconds."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    first, second = map(server.pod, nodes)
+    server.faults.add(match("create", name=first), BROKEN, times=None)
+    await failure(api, nodes, timeout=10)
+    assert evicted_at(server, second) == 5
+
+
+@pytest.mark.parametrize("outage_seconds", [6, 9, 17])
+async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api: Any, outage_seconds: int) -> None:
+    """When all evictions fail for more than five seconds, the first node should still get the only disruption."""
+    nodes = server.nodes(2)
+    server.budget("web", 1, replaced_after=None)
+    first, _ = map(server.pod, nodes)
+    server.faults.add(EVICTION, BROKEN, times=None)
+    server.later(outage_seconds, server.faults.clear)
+    await failure(api, nodes, timeout=40)
+    assert [name for _, _, name in server.evicted] == [first]
+
+
+async def test_a_signal_that_was_lost(server: Simulation, api: Any) -> None:
+    """When the request that should start a migration fails on its way, it should be repeated without waiting 30 s."""
+    server.budget("web", 0)
+    server.pod(*server.nodes(1), webhook="migrates")
+    server.faults.add(EVICTION, BROKEN)
+    await drain(api, "n0", timeout=20)
+    assert server.asked[0][0] == 1
+
+
+async def test_a_probe_that_fails(server: Simulation, api: Any) -> None:
+    """When a probe of a blocking PDB gets a 500, the next probe should still be a full interval away."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+    for node in server.nodes(1) * 3:
+        server.pod(node)
+    server.faults.add(EVICTION, BROKEN, times=None)
+    await failure(api, "n0", timeout=70)
+    assert times_of(server, EVICTION) == [30, 60]
+
+
+async def test_a_probe_that_succeeds(server: Simulation, api: Any) -> None:
+    """When the watch has missed that a PDB allows disruptions, all pods should follow the first successful probe."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+    for node in server.nodes(1) * 3:
+        server.pod(node)
+    server.faults.add(match("watch", BUDGETS), faults.DropEvents(), times=None)
+    server.later(10, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 3}})
+    await drain(api, "n0", timeout=100)
+    assert times_of(server, EVICTION) == [30] * 3
+
+
+async def test_a_status_that_changes_nothing(server: Simulation, api: Any) -> None:
+    """When a PDB's status changes and it still blocks for the same reason, no node should be woken."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=5, expected=9))
+    server.patch(BUDGETS, "web", {"status": {"currentHealthy": 3}})
+    server.pod(*server.nodes(1))
+    woken: list[str] = []
+    async with drainer_of(api, woken) as drainer:
+        await drainer.step("n0")
+        server.patch(BUDGETS, "web", {"status": {"currentHealthy": 4}})
+        await asyncio.sleep(1)
+        assert woken == []
+        server.patch(BUDGETS, "web", {"status": {"expectedPods": 5}})  # now it is stuck, which the node has to report
+        await asyncio.sleep(1)
+        assert woken == ["n0"]
+        assert NEVER in (await drainer.step("n0")).message
+
+
+async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -> None:
+    """When a PDB is created, it should wake the nodes with a waiting pod that it selects, and no other."""
+    woken: list[str] = []
+    for node, app in zip(server.nodes(2), ("web", "db"), strict=True):
+        server.pod(node, app)
+    server.evictions.deny("later")
+    async with drainer_of(api, woken) as drainer:
+        for node in ("n0", "n1"):
+            await drainer.step(node)
+        server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1, namespace="elsewhere"))
+        server.create(BUDGETS, budget("db", {"app": "db"}, allowed=1))
+        await asyncio.sleep(1)
+    assert woken == ["n1"]
+
+
+@pytest.mark.parametrize(
+    ("spec", "fix"),
+    [
+        ({"minAvailable": None, "maxUnavailable": 0}, "raise its maxUnavailable"),
+        ({"minAvailable": "100%"}, "lower its minAvailable"),
+    ],
+)
+async def test_the_fix_for_a_stuck_budget(server: Simulation, api: Any, spec: Any, fix: str) -> None:
+    """When more replicas would not make a PDB allow a disruption, the report should not advise adding one."""
+    server.pod(*server.nodes(1))
+    stuck = budget("web", {"app": "web"}, allowed=0, expected=2)
+    stuck["spec"] = {key: value for key, value in (stuck["spec"] | spec).items() if value is not None}
+    server.create(BUDGETS, stuck)
+    assert str(await failure(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
+
+
+async def test_a_later_pod_that_failed_once(server: Simulation, api: Any) -> None:
+    """When the first node's evictions fail for good, one error on the next node should not block that node too."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    first, second = map(server.pod, nodes)
+    server.faults.add(match("create", name=first), BROKEN, times=None)
+    server.faults.add(match("create", name=second), BROKEN)
+    await failure(api, nodes, timeout=20)
+    assert evicted_at(server, second) == 7
+
+
+@pytest.mark.parametrize(("opens_at", "woken_at"), [(10, 12), (40, 40)], ids=["after a wake", "after its requeue"])
+async def test_an_operator_that_abandons_a_node(server: Simulation, api: Any, opens_at: int, woken_at: int) -> None:
+    """When the first node's step is two seconds overdue, the next node should get its disruption, and not before."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+    _, second = map(server.pod, server.nodes(2))
+    server.later(opens_at - 0.01, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
+    async with drainer_of(api) as drainer:
+        await drainer.step("n0")
+        while not server.evicted:
+            await drainer.step("n1")
+            await asyncio.sleep(1)
+    assert evicted_at(server, second) == woken_at
+
+
+async def test_forgotten_during_a_step(server: Simulation, api: Any) -> None:
+    """When a node is forgotten while its step is running, it should leave nothing in the queues or the throttle."""
+    server.budget("web", 0)
+    server.pod(*server.nodes(1))
+    server.faults.add(EVICTION, faults.Delay(2))
+    throttle = EvictionThrottle(clock=asyncio.get_running_loop().time)
+    async with drainer_of(api, throttle=throttle) as drainer:
+        server.later(1, drainer.forget, "n0")
+        await drainer.step("n0")
+        assert not throttle.snapshot()
+
+
+async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> None:
+    """When a node fails while another of its pods is first in a queue, the next node should not wait for that pod."""
+    nodes = server.nodes(2)
+    server.budget("web", 0)
+    forbidden, _, later = server.pod("n0", "db"), server.pod("n0"), server.pod("n1")
+    server.faults.add(match("create", name=forbidden), FORBIDDEN, times=None)
+    server.later(5, server.budget, "web", 1)
+    await failure(api, nodes)
+    assert evicted_at(server, later) == 5
+
+
+async def test_a_pod_that_arrives_at_an_idle_queue(server: Simulation, api: Any) -> None:
+    """When a new pod joins a PDB that needs all its pods, it should get its one request at once, as the others did."""
+    server.budget("web", 0)
+    server.pod(*server.nodes(1))
+    server.later(5, server.pod, "n0")
+    await failure(api, "n0", timeout=10)
+    assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
+
+
+async def test_a_node_that_is_listed_late(server: Simulation, api: Any) -> None:
+    """When the first node's pods arrive late and need no PDB, the next node should continue at that moment."""
+    nodes = server.nodes(2)
+    server.budget("web", 1)
+    server.pod("n0", "db")
+    later = server.pod("n1")
+    server.faults.add(match("get", NODES, name="n0"), faults.Delay(1.5), times=2)
+    await drain(api, nodes)
+    assert evicted_at(server, later) == 3
+
+
+async def test_a_disruption_that_was_never_counted(server: Simulation, api: Any) -> None:
+    """When a PDB has not counted an accepted eviction for 2 s, the next step should use the disruption at once."""
+    server.nodes(1)
+    server.budget("web", 1)
+    server.pod("n0", webhook="takes over")
+    waiting = server.pod("n0")
+    server.pod("n0", "other", stops_after=2.2)  # its removal causes a step
+    server.later(0.5, server.patch, BUDGETS, "web", {"status": {"currentHealthy": 101}})  # rechecks at 1.5 s and 2.5 s
+    await drain(api, "n0")
+    assert [at for at, _, name in server.evicted if name == waiting] == [pytest.approx(2.2)]

@@ -1,0 +1,108 @@
+"""Which watches a drain opens, and how it polls without them."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from eviction import Requeue, drain
+from informer.testing import faults, match
+from informer.testing.eviction import BUDGETS, budget
+
+from .observing import damage, drainer_of, times_of
+from .simulation import NODES, PODS, Simulation
+from .test_commands import FORBIDDEN, logged
+
+UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
+
+
+@pytest.mark.parametrize(
+    ("watches", "reads"), [("live", [0, 30, 60, 70]), ("silent", [0, 5, 35, 65, 95])], ids=["live", "silent"]
+)
+async def test_reads_beside_the_watches(server: Simulation, api: Any, watches: str, reads: list[int]) -> None:
+    """When a pod terminates slowly, the node should be read every 30 s, and early if the watch has shown nothing."""
+    server.pod(*server.nodes(1), stops_after=70)
+    if watches == "silent":
+        server.faults.add(match("watch"), faults.DropEvents(), times=None)
+    await drain(api, "n0")
+    assert times_of(server, match("get", NODES))[1:] == reads
+
+
+async def test_polling_slows_down(server: Simulation, api: Any) -> None:
+    """When pods may not be watched, the polls should be a second apart, and later a tenth of the time waited."""
+    server.pod(*server.nodes(1), stops_after=20)
+    server.forbid(PODS, "watch")
+    await drain(api, "n0")
+    reads = times_of(server, match("get", NODES))[1:]
+    assert reads[:14] == [*range(13), 13.1]
+    assert len(reads) == 19
+
+
+@pytest.mark.parametrize(
+    ("fault", "attempts", "warnings"),
+    [(FORBIDDEN, [0, 1, 3], 1), (UNAUTHORIZED, [0, 1, 3, 7, 15], 0)],
+    ids=["403", "401"],
+)
+async def test_a_watch_that_is_rejected(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, *, fault: Any, attempts: list[int], warnings: int
+) -> None:
+    """When PDBs are forbidden, it should warn and stop asking for minutes; expired credentials should only back off."""
+    server.pod(*server.nodes(1), stops_after=20)
+    server.faults.add(match("list", BUDGETS), fault, times=None)
+    await drain(api, "n0")
+    assert (sorted(set(times_of(server, match("list", BUDGETS)))), len(logged(caplog))) == (attempts, warnings)
+
+
+async def test_no_polls_for_rejected_pods(server: Simulation, api: Any) -> None:
+    """When pods may not be watched and only wait for their PDB, the step should not ask for a poll."""
+    server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
+    server.pod(*server.nodes(1))
+    server.forbid(PODS, "watch")
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0")).requeue == Requeue.after(30)
+
+
+async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> None:
+    """When listing PDBs takes seven seconds, the second attempt should wait long enough to start the watch."""
+    server.pod(*server.nodes(1), stops_after=90)
+    server.faults.add(match("list", BUDGETS), faults.Delay(7), times=2)
+    await drain(api, "n0")
+    assert times_of(server, match("watch", BUDGETS))[0] == 72
+
+
+async def test_an_undecodable_pod_that_leaves_in_silence(server: Simulation, api: Any) -> None:
+    """When no event tells that an undecodable pod has left, a read after 30 seconds should find that out."""
+    pod = server.pod(*server.nodes(1))
+    damage(server, pod)
+    server.faults.add(match("watch"), faults.DropEvents(), times=None)
+    async with drainer_of(api) as drainer:
+        assert (await drainer.step("n0")).failed
+        server.put_raw(PODS, pod, lambda version: pod_on_another_node(pod, version))
+        await asyncio.sleep(29)
+        assert (await drainer.step("n0")).failed
+        await asyncio.sleep(1)
+        assert (await drainer.step("n0")).done
+
+
+def pod_on_another_node(name: str, version: str) -> bytes:
+    metadata = f'"name":"{name}","namespace":"default","uid":"new","resourceVersion":"{version}"'
+    return f'{{"metadata":{{{metadata}}},"spec":{{"nodeName":"elsewhere"}}}}'.encode()
+
+
+@pytest.mark.parametrize(("nodes", "pool_size", "watches"), [(10, 100, 10), (11, 100, 1), (3, 8, 1)])
+async def test_how_pods_are_watched(server: Simulation, api: Any, nodes: int, pool_size: int, watches: int) -> None:
+    """When there are over ten nodes, or the connection pool is small, one watch should cover the pods of all nodes."""
+    api.configuration.connection_pool_maxsize = pool_size
+    await drain(api, server.nodes(nodes))
+    assert len({request.query["fieldSelector"] for request in server.watches(PODS)}) == watches
+
+
+async def test_the_nodes_may_not_be_watched(server: Simulation, api: Any) -> None:
+    """When only pods may be watched, the drain should poll, and so notice an uncordon within seconds."""
+    server.pod(*server.nodes(1), stops_after=9)
+    server.forbid(NODES, "watch")
+    server.later(2.5, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+    await drain(api, "n0")
+    assert times_of(server, match("patch", NODES)) == [0, 3]

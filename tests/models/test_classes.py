@@ -1,0 +1,42 @@
+"""Which attributes of a class are read, however the class declares them."""
+
+from typing import Generic, Self, TypeVar
+
+import attrs
+
+from tests.models.reading import REQUIRED, make, named, read
+
+
+def test_attrs_type_without_an_annotation():
+    """When an attribute is declared as `attrs.field(type=int)`, its value should be validated as that type."""
+
+    @attrs.define
+    class Spec:
+        size = attrs.field(type=int)
+
+    assert read(Spec, {"size": 1}).size == 1
+    assert named(Spec, {"size": "1"}) == [("size", '"1"')]
+
+
+def test_attribute_after_one_without_an_argument():
+    """When an attrs attribute has `init=False`, the attributes after it should still be read."""
+
+    @attrs.define
+    class Spec:
+        cached: int = attrs.field(init=False, default=0)
+        size: int = 0
+
+    assert read(Spec, {"cached": 1, "size": 2}) == Spec(size=2)
+
+
+def test_self_in_a_generic_class():
+    """When a generic class contains `Self`, the nested value should have the same type arguments."""
+    item = TypeVar("item")
+
+    @attrs.define
+    class Link(Generic[item]):
+        value: item
+        next: Self | None = None
+
+    spec = make("attrs", first=(Link[int], REQUIRED))
+    assert named(spec, {"first": {"value": 1, "next": {"value": "a"}}}) == [("first.next.value", '"a"')]

@@ -1,0 +1,119 @@
+"""What is written for a pydantic instance: defaults, serializers, timestamps and secrets."""
+
+import json
+from datetime import datetime, timedelta, timezone
+from typing import Annotated, Any
+
+import pytest
+
+from tests.controller.operating import WEBSITES, once
+from tests.controller.writes.stepping import warnings
+from tests.models.reading import REQUIRED, make
+from tests.models.writing import reconciled, written_back, written_spec
+
+pydantic = pytest.importorskip("pydantic")
+
+
+async def test_dict_in_place_of_a_pydantic_instance(server):
+    """When a nested pydantic instance is replaced by an equal dict, the stored object should stay as it is."""
+    disk = make("pydantic", size=(int, 0))
+    spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
+
+    def replace(spec):
+        spec.disk, spec.replicas = {"size": 1}, 2
+
+    assert await written_back(server, spec, {"disk": {"size": 1}}, replace) == {"disk": {"size": 1}, "replicas": 2}
+
+
+async def test_pydantic_instance_in_an_any_field(server):
+    """When an `Any` field contains a pydantic instance, its unset defaults should not overwrite stored values."""
+    inner = make("pydantic", size=(int, 0), zone=(str, "default"))
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"it": {"zone": "a"}}})
+    await once(server, written_spec(make("pydantic", it=(Any, None))(it=inner(size=2))))
+    assert server.objects(WEBSITES)[0]["spec"] == {"it": {"size": 2, "zone": "a"}}
+
+
+async def test_unset_none_in_a_new_part(server):
+    """When a pydantic instance is a new part of the object, the patch should have its defaults but no unset None."""
+    part = make("pydantic", size=(int, 3), zone=(str | None, None))
+    site = make("attrs", spec=(dict[str, Any], REQUIRED))
+    await reconciled(server, site, {}, written_spec({"part": part()}))
+    assert [json.loads(one.body)["spec"] for one in server.requests if one.method == "PATCH"] == [{"part": {"size": 3}}]
+
+
+async def test_secrets_that_a_serializer_joins(server):
+    """When a serializer joins a map of secrets into one masked string, the write should be rejected."""
+    joined = pydantic.PlainSerializer(lambda secrets: ",".join(map(str, secrets.values())), when_used="json")
+    spec = make("pydantic", keys=(Annotated[dict[str, pydantic.SecretStr], joined], REQUIRED))
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
+    with pytest.raises(TypeError, match="writes a secret as stars"):
+        await once(server, written_spec(spec(keys={"a": "secret"})))
+
+
+@pytest.mark.parametrize("call", ["patch", "apply"])
+async def test_secret_bytes_of_a_model(server, call):
+    """When a model reads `SecretBytes`, a write should store the secrets' real values, changed or not."""
+    spec = make("pydantic", key=(pydantic.SecretBytes, REQUIRED), old=(list[pydantic.SecretBytes], REQUIRED))
+
+    def rotate(spec):
+        spec.old.append(spec.key)
+        spec.key = pydantic.SecretBytes(b"Yw==")
+
+    found = await written_back(server, spec, {"key": "Yg==", "old": ["YQ=="]}, rotate, call)
+    assert found == {"key": "Yw==", "old": ["YQ==", "Yg=="]}
+
+
+async def test_secret_bytes_outside_a_model(server):
+    """When a class that no informer reads has `SecretBytes`, only a serializer of its own should reveal the secret."""
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
+    with pytest.raises(TypeError, match="writes a secret as stars"):
+        await once(server, written_spec(make("pydantic", key=(pydantic.SecretBytes, REQUIRED))(key=b"abc")))
+
+    as_text = pydantic.PlainSerializer(lambda secret: secret.get_secret_value().decode())
+    await once(
+        server, written_spec(make("pydantic", key=(Annotated[pydantic.SecretBytes, as_text], REQUIRED))(key=b"abc"))
+    )
+    assert server.objects(WEBSITES)[0]["spec"] == {"key": "abc"}
+
+
+async def patched(server, spec: Any) -> Any:
+    """Patch an empty spec in a controller without a model, and return what is stored."""
+    server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
+    await once(server, written_spec(spec))
+    return server.objects(WEBSITES)[0]["spec"]
+
+
+async def test_a_foreign_class_with_a_serializer(server):
+    """When a serializer turns a class that pydantic does not know into a dict, that dict should be written."""
+
+    class Point:
+        x = 1
+
+    class Spec(pydantic.BaseModel, arbitrary_types_allowed=True):
+        point: Annotated[Point, pydantic.PlainSerializer(lambda point: {"x": point.x})]
+
+    assert await patched(server, Spec(point=Point())) == {"point": {"x": 1}}
+
+
+@pytest.mark.parametrize("zone", [None, timezone(timedelta(hours=2))], ids=["naive", "with an offset"])
+async def test_time_zones_in_pydantic(server, caplog, zone):
+    """When pydantic writes a timestamp, there should be a warning only if it has no time zone."""
+    noon = datetime(2030, 1, 1, 12, tzinfo=zone)
+    assert await patched(server, make("pydantic", at=(datetime, REQUIRED))(at=noon)) == {"at": noon.isoformat()}
+    assert ["without a time zone" in text for text in warnings(caplog)] == ([] if zone else [True])
+
+
+async def test_base64_beside_binary_data(server):
+    """When a class has `Base64Bytes` and bytes that are not UTF-8, each should be encoded exactly once."""
+    spec = make("pydantic", text=(pydantic.Base64Bytes, REQUIRED), binary=(bytes, REQUIRED))
+    assert await patched(server, spec(text=b"YWJj", binary=b"\xff")) == {"text": "YWJj", "binary": "/w=="}
+
+
+async def test_a_dict_in_place_of_an_equal_instance(server):
+    """When a nested pydantic instance is replaced by a dict with the same values, the object should stay as it is."""
+    part = make("pydantic", name=(str, ""), size=(int, 0))
+    spec = make("attrs", part=(part, REQUIRED))
+    stored = {"part": {"name": "a"}}
+    assert (
+        await written_back(server, spec, stored, lambda spec: setattr(spec, "part", spec.part.model_dump())) == stored
+    )
