@@ -1,0 +1,148 @@
+"""How long the reflector waits between requests: backoff, Retry-After and the limiter."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import pairwise, repeat
+
+import pytest
+
+from informer.cache.backoff import Limiter
+from informer.core.errors import ApiError, StreamBrokenError
+from informer.listerwatcher.protocol import WatchOptions
+from tests.cache.reflecting import (
+    EXPIRED,
+    FIRST,
+    NO_TOKEN,
+    START,
+    AnyServer,
+    Source,
+    item,
+    page,
+    running,
+)
+
+
+@pytest.mark.parametrize(("retry_after", "second"), [(7.0, 7.0), (0.5, 0.8), (86400.0, 300.0)])
+async def test_retry_after(retry_after: float, second: float) -> None:
+    """When the server asks to wait, it should wait that long, or its own delay, or five minutes at most."""
+    refusal = ApiError("no", status=429, retry_after=retry_after)
+    async with running(Source([refusal, refusal, START])) as one:
+        await one.until(700)
+        times = [time for time, _ in one.source.calls]
+        assert times[:3] == [0, pytest.approx(second), pytest.approx(second + max(second, 1.6))]
+
+
+async def test_one_sequence_for_all() -> None:
+    """When LIST, WATCH and streams fail in turn, the delays should be one growing sequence, up to 30 s."""
+    no = ApiError("no", status=503)
+    async with running(Source([no, no, START, no, [StreamBrokenError("x")], no, no, no, no])) as one:
+        await one.until(200)
+        times = [time for time, _ in one.source.calls]
+        # The last is the overdue list, once the watch before it has proved the server healthy.
+        assert times == pytest.approx([0, 0.8, 2.4, 2.4, 5.6, 12.0, 24.8, 50.4, 80.4, 110.4, 140.4])
+
+
+@pytest.mark.parametrize(("lived", "delay"), [(9, 3.2), (10, 0.8), (100, 0.8)])
+async def test_reset_of_the_sequence(lived: float, delay: float) -> None:
+    """When a watch lived 10 s and longer than its own last delay, delays should start anew, and not before."""
+    no = ApiError("no", status=503)
+    async with running(Source([no, no, START, [lived, no]])) as one:
+        await one.until(150)
+        assert one.source.calls[-1] == (pytest.approx(2.4 + lived + delay), "WATCH '10'")
+
+
+async def test_watches_that_always_break() -> None:
+    """When LISTs succeed and every watch repeats itself and breaks, an hour should see growing delays; a LIST after the third,
+    one of the newest state after the sixth, and then one each ten minutes.
+    """
+    broken = [item("b", "11"), ApiError("reset")]
+    async with running(AnyServer([], lists=repeat(page("11", "a", "b")), streams=repeat(broken))) as one:
+        await one.until(3600)
+        calls = one.source.calls
+        assert [text for _, text in calls[:9]] == [
+            FIRST[1],
+            *["WATCH '11'"] * 3,
+            "LIST '11' all",
+            *["WATCH '11'"] * 3,
+            "LIST '' 500",
+        ]
+        assert len(calls) < 140
+        lists = [time for time, text in calls if text.startswith("LIST")]
+        assert len(lists) <= 9
+        assert all(600 <= later - earlier < 640 for earlier, later in pairwise(lists[2:]))
+
+
+async def test_jitter() -> None:
+    """When two clients fail alike, they should not come back at the same time, nor ask for equally long watches."""
+    times, timeouts = [], []
+    for chance in (0.25, 0.75):
+        begin = asyncio.get_running_loop().time() - 1000.0
+        source = Source([ApiError("no", status=503)] * 2 + [START])
+        async with running(source, chance=chance):
+            await asyncio.sleep(20)
+        times.append([round(time - begin, 3) for time, _ in source.calls])
+        assert isinstance(source.options[-1], WatchOptions)
+        timeouts.append(source.options[-1].timeout)
+    assert times == [[0, 1.0, 3.0, 3.0], [0, 1.4, 4.2, 4.2]]
+    assert timeouts == [375, 525]
+
+
+async def test_limiter() -> None:
+    """When a server ends every watch at once, the limiter should hold beside the backoff: few requests in 30 s."""
+    source = Source([START, *[[]] * 500])
+    async with running(source, limiter=Limiter()) as one:
+        await one.until(30)
+        assert 3 < len(source.calls) <= 10
+
+
+async def test_limiter_alone() -> None:
+    """When every request succeeds and yet nothing lasts, the limiter should be enough: five, then one per 6 s."""
+    source = Source([START, *[[item("b", "11")]] * 500])
+    async with running(source, limiter=Limiter()) as one:
+        await one.until(61)
+        assert [time for time, _ in source.calls] == [0, 0, 0, 0, 0, *range(6, 61, 6)]
+
+
+async def test_pages_do_not_pass_the_limiter_and_restarts_do() -> None:
+    """When a LIST has many pages they should come at once, but a LIST that starts over is another start."""
+    many = [page("10", token=f"t{number}") for number in range(50)]
+    source = Source([*many, NO_TOKEN, *many, NO_TOKEN, page("20"), *[[item("b", "11")]] * 4])
+    async with running(source, limiter=Limiter()) as one:
+        await one.until(20)
+        starts = [(time, text) for time, text in source.calls if not text.startswith("PAGE")]
+        assert starts == [
+            (0, "LIST '' 500"),
+            (0, "LIST '' 500"),
+            (0, "LIST '' all"),
+            (0, "WATCH '20'"),
+            (0, "WATCH '11'"),
+            (6, "WATCH '11'"),
+            (12, "WATCH '11'"),
+            (18, "WATCH '11'"),
+        ]
+
+
+async def test_empty_pages_without_end() -> None:
+    """When a server sends empty pages with ever new tokens, each LIST should end after a hundred, and LISTs become rare."""
+    pages = iter([page("10", token=f"t{number}") for number in range(10_000)])
+    async with running(AnyServer([], lists=pages)) as one:
+        await one.until(60)
+        starts = [time for time, text in one.source.calls if text.startswith("LIST")]
+        assert starts == pytest.approx([0, 0.8, 2.4, 5.6, 12.0, 24.8, 50.4])
+        assert len(one.source.calls) == 100 * len(starts)
+
+
+async def test_some_empty_pages() -> None:
+    """When some pages of a LIST are empty, that should be no error."""
+    async with running(Source([*(page("10", token=f"t{number}") for number in range(90)), START])) as one:
+        await one.until(1)
+        assert one.store.calls == ["all 10: a"]
+
+
+async def test_pairs_of_list_and_410() -> None:
+    """When every WATCH answers 410 at once, LISTs should be spaced by growing delays: no more than 8 in a minute."""
+    source = Source([answer for number in range(200) for answer in (page(str(number + 1)), [EXPIRED])])
+    async with running(source, limiter=Limiter()) as one:
+        await one.until(60)
+        assert 4 <= sum("LIST" in text for _, text in source.calls) <= 8

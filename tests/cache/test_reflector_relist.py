@@ -1,0 +1,159 @@
+"""What `relist()` and the periodic relist do in each state of the reflector."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import repeat
+from typing import Any, Literal
+
+import pytest
+
+from informer.core.errors import ApiError, InformerError
+from informer.listerwatcher.protocol import WatchOptions
+from tests.cache.reflecting import (
+    FIRST,
+    FOREVER,
+    START,
+    STREAM,
+    AnyServer,
+    Source,
+    item,
+    marked,
+    page,
+    running,
+)
+
+
+async def test_relist_during_a_watch() -> None:
+    """When asked during a watch, it should leave it, LIST the newest state at once, and return once that is published."""
+    async with running(Source([START, [item("b", "11"), FOREVER], page("20", "c")])) as one:
+        await one.until(50)
+        await asyncio.wait_for(one.reflector.relist(), 5)
+        assert one.store.calls == ["all 10: a", "item b 11", "all 20: c"]
+        await one.until(60)
+        assert one.source.calls[2:] == [(50, "LIST '' 500"), (50, "WATCH '20'")]
+        assert one.connection.failures == 0
+
+
+async def test_relist_during_a_list() -> None:
+    """When asked while a LIST is under way, another should follow: the first may be older than the question."""
+    async with running(Source([20, page("10", "a"), page("20", "b")])) as one:
+        await one.until(10)
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert one.store.calls == ["all 10: a", "all 20: b"]
+        assert one.source.calls[:2] == [FIRST, (20, "LIST '' 500")]
+
+
+async def test_relist_during_backoff() -> None:
+    """When asked during a delay, the delay should be kept, and a LIST come after it in place of a WATCH."""
+    async with running(Source([START, ApiError("no", status=429, retry_after=100), page("20", "b")])) as one:
+        await one.until(10)
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert one.source.calls[:3] == [FIRST, (0, "WATCH '10'"), (100, "LIST '' 500")]
+
+
+async def test_relist_while_failing() -> None:
+    """When LISTs fail, it should go on waiting until one succeeds."""
+    no = ApiError("no", status=503)
+    async with running(Source([START, FOREVER, no, no, page("20", "b")])) as one:
+        await one.until(10)
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert one.source.calls[2:5] == [(10, "LIST '' 500"), (10.8, "LIST '' 500"), (12.4, "LIST '' 500")]
+        assert one.store.calls[-1] == "all 20: b"
+
+
+async def test_relist_while_lists_fail_for_long() -> None:
+    """When LISTs go on failing, a caller who waits for one should not keep the watch from bringing what it can."""
+    no = ApiError("no", status=403)
+    source = AnyServer([], lists=iter([START, *[no] * 9, page("20", "b")]), streams=repeat([item("b", "11"), FOREVER]))
+    async with running(source) as one:
+        waiting = asyncio.create_task(one.reflector.relist())
+        await one.until(30)
+        assert one.store.calls == ["all 10: a", "item b 11"]
+        assert not waiting.done()
+        await asyncio.wait_for(waiting, 1000)
+        assert "all 20: b" in one.store.calls
+
+
+async def test_relist_while_a_watch_is_opened() -> None:
+    """When asked while a WATCH is about to open, it should be given up for a LIST."""
+    source = Source([START, FOREVER, page("20", "b")])
+    async with running(source) as one:
+        for _ in range(100):
+            await asyncio.sleep(0)
+            if len(source.calls) == 2:
+                break
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert source.calls[:3] == [FIRST, (0, "WATCH '10'"), (0, "LIST '' 500")]
+
+
+async def test_relist_of_several() -> None:
+    """When several ask, one LIST should answer all that came before it."""
+    async with running(Source([START, FOREVER, 5, page("20", "b"), page("30", "c")])) as one:
+        await one.until(10)
+        await asyncio.gather(*(one.reflector.relist() for _ in range(3)))
+        assert [text for _, text in one.source.calls[1:]].count("LIST '' 500") == 1
+
+
+async def test_relist_given_up() -> None:
+    """When nobody waits any more, nothing should break."""
+    async with running(Source([START, FOREVER, 5, page("20", "b")])) as one:
+        await one.until(10)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(one.reflector.relist(), 1)
+        await one.until(20)
+        assert one.store.calls[-1] == "all 20: b"
+        assert not one.task.done()
+
+
+async def test_relist_of_a_streamed_list() -> None:
+    """When the list is streamed, it should be streamed again; when it is still coming, once more after it."""
+    answers = [
+        [item("a", "1"), 20, marked("10"), FOREVER],
+        [item("b", "19"), marked("20"), FOREVER],
+        [item("c", "29"), marked("30"), FOREVER],
+    ]
+    async with running(Source(answers), initial_list="stream") as one:
+        await one.until(10)
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert one.store.calls == ["all 10: a", "all 20: b"]
+        await asyncio.wait_for(one.reflector.relist(), 1000)
+        assert one.store.calls[-1] == "all 30: c"
+        assert one.source.calls == [STREAM, (20, "STREAM ''"), (20, "STREAM ''")]
+
+
+@pytest.mark.parametrize(
+    "answers", [[START], [FOREVER], [ApiError("no", status=503)] * 50], ids=["watch", "list", "failing"]
+)
+@pytest.mark.parametrize("initial_list", ["list", "stream"])
+async def test_relist_and_stop(answers: list[Any], initial_list: Literal["list", "stream"]) -> None:
+    """When the informer stops, or has stopped, it should say so and not wait for ever."""
+    if initial_list == "stream" and answers == [START]:
+        answers = [[marked("10"), FOREVER]]
+    async with running(Source([*answers]), initial_list=initial_list) as one:
+        await one.until(10)
+        waiting = asyncio.create_task(one.reflector.relist())
+        await asyncio.sleep(0)
+    with pytest.raises(InformerError, match="stopped"):
+        await waiting
+    with pytest.raises(InformerError, match="stopped"):
+        await asyncio.wait_for(one.reflector.relist(), 5)
+
+
+async def test_relist_period() -> None:
+    """When a period is set, all of the newest state should be listed each time it is over, and the watch begin anew."""
+    source = Source([START, FOREVER, page("20", "b"), FOREVER, page("30", "b")])
+    async with running(source, relist_period=100.0, chance=0.5) as one:
+        await one.until(250)
+        assert source.calls[1:4] == [(0, "WATCH '10'"), (100, "LIST '' 500"), (100, "WATCH '20'")]
+        assert source.calls[4:] == [(200, "LIST '' 500"), (200, "WATCH '30'")]
+
+
+@pytest.mark.parametrize(("chance", "length"), [(0.0, 60.0), (0.5, 90.0)])
+async def test_watch_timeout(chance: float, length: float) -> None:
+    """When the length of a watch is set, each should ask for that to twice as much."""
+    source = Source([START])
+    async with running(source, watch_timeout=60.0, chance=chance) as one:
+        await one.until(1)
+        assert isinstance(source.options[-1], WatchOptions)
+        assert source.options[-1].timeout == length

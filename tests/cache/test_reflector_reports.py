@@ -1,0 +1,193 @@
+"""What the reflector reports in health, logs and metrics."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import pytest
+
+from informer.cache.reflector import describe
+from informer.core.errors import AnswerTooLargeError, ApiError, StreamBrokenError
+from informer.core.resource import Resource
+from informer.listerwatcher.protocol import Bookmark
+from tests.cache.reflecting import (
+    EXPIRED,
+    FOREVER,
+    START,
+    Source,
+    item,
+    page,
+    running,
+)
+from tests.support import WIDGETS
+
+SECRETS = Resource("", "v1", "secrets", kind="Secret")
+HEALTHY_WATCHES = [[20, Bookmark("11"), ...]] * 40
+
+
+async def test_log_of_an_outage(caplog: pytest.LogCaptureFixture) -> None:
+    """When an outage goes on, it should be logged at once and then sparsely, and its end once; a later one again at once."""
+    no = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
+    source = Source([START, *[no] * 12, [40, no], *HEALTHY_WATCHES])
+    with caplog.at_level(logging.INFO, logger="informer"):
+        async with running(source) as one:
+            await one.until(1000)
+            assert one.connection.failures == 0
+    words = [(record.levelname, record.getMessage()) for record in caplog.records]
+    assert [level for level, _ in words] == ["WARNING"] * 5, "its end is as loud as the outage"
+    assert words[0][1].startswith(
+        "widgets.v1.example.test: 503 ServiceUnavailable: watch widgets: no (failure 1 in a row; next"
+    )
+    assert "failure 10 in a row" in words[1][1]
+    assert words[2][1] == "widgets.v1.example.test: the server answers again after 12 failures"
+    assert "failure 1 in a row" in words[3][1]
+    assert words[4][1] == "widgets.v1.example.test: the server answers again after 1 failure"
+    assert all(record.exc_info is None for record in caplog.records)
+
+
+DOWN = ApiError("watch widgets: the connection broke", reason="ConnectionError")
+DENIED = ApiError("watch widgets: no", status=403, reason="Forbidden")
+AILING = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
+
+
+@pytest.mark.parametrize(
+    ("errors", "said"),
+    [
+        ([DOWN] * 3 + [DENIED] * 5, [1, 4]),
+        ([DOWN, AILING, DOWN, DOWN], [1, 2, 3]),
+        ([DOWN, ApiError("another text", reason="ConnectionError"), OSError("x"), OSError("y")], [1, 3]),
+        ([DENIED, ApiError("no", status=403, reason="Other")], [1, 2]),
+        ([DOWN, DENIED] * 13, [1, 2, 3, 4, 10, 11, 12, 13, 20, 21, 22, 23]),
+        ([DOWN, DENIED] * 4 + [AILING] * 2, [1, 2, 3, 4, 9, 10]),
+    ],
+    ids=["another cause", "a blip", "other texts", "other reasons", "two take turns", "a third beside two"],
+)
+async def test_log_of_another_cause(errors: list[Exception], said: list[int], caplog: pytest.LogCaptureFixture) -> None:
+    """When the cause of an outage changes, that should be logged at once, but not for ever if two causes take turns."""
+    async with running(Source([START, *errors, *HEALTHY_WATCHES])) as one:
+        await one.until(10_000)
+    assert [record.failures for record in caplog.records] == [*said, len(errors)]
+    assert "answers again" in caplog.records[-1].getMessage()
+
+
+@pytest.mark.parametrize("resource", [WIDGETS, SECRETS])
+async def test_log_of_foreign_errors(resource: Resource, caplog: pytest.LogCaptureFixture) -> None:
+    """When a source raises something of its own, it should be shown with its traceback, unless that could quote a Secret."""
+    async with running(Source([ValueError("bad value hunter2")], resource=resource)) as one:
+        await one.until(1)
+    (record,) = caplog.records
+    assert ("hunter2" in caplog.text) is (resource is WIDGETS)
+    assert (record.exc_info is not None) is (resource is WIDGETS)
+    assert "ValueError" in record.getMessage()
+
+
+@pytest.mark.parametrize(
+    ("error", "resource", "text"),
+    [
+        (ApiError("no", status=403, reason="Forbidden"), WIDGETS, "403 Forbidden: no"),
+        (ApiError("no", status=403, reason="Forbidden"), SECRETS, "403 Forbidden: no"),
+        (ValueError("a\nb"), WIDGETS, "ValueError: a b"),
+        (ValueError("a\nb"), SECRETS, "ValueError"),
+        (TimeoutError(), WIDGETS, "TimeoutError"),
+    ],
+)
+def test_describe(error: Exception, resource: Resource, text: str) -> None:
+    """When an error is described, it should be one line, and nothing a decoder may have quoted of a Secret."""
+    assert describe(error, resource) == text
+    assert len(describe(ValueError("x" * 10_000), resource)) < 1100
+
+
+async def test_an_answer_that_is_too_large() -> None:
+    """When a server sends everything at once, pages of the newest state should be asked for at once, and from then on."""
+    too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
+    answers = [
+        too_large,
+        page("10", "a", token="t"),
+        page("10", "b"),
+        StreamBrokenError("x"),
+        page("20", "a", token="u"),
+        page("20"),
+    ]
+    async with running(Source(answers), consistent_first_list=False) as one:
+        await one.until(200)
+        lists = [(time, text) for time, text in one.source.calls if not text.startswith("WATCH")]
+        assert [text for _, text in lists] == [
+            "LIST '0' 500",
+            "LIST '' 500",
+            "PAGE t 500 -",
+            "LIST '' 500",
+            "PAGE u 500 -",
+        ]
+        assert lists[1][0] == 0
+
+
+async def test_pages_that_are_too_large() -> None:
+    """When objects are so large that a page of them is too, the pages should get smaller until one arrives, and stay so."""
+    too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
+    answers = [
+        too_large,
+        too_large,
+        page("10", "a", token="t"),
+        page("10", "b"),
+        StreamBrokenError("x"),
+        page("20"),
+    ]
+    async with running(Source(answers)) as one:
+        await one.until(200)
+        lists = [text for _, text in one.source.calls if not text.startswith("WATCH")]
+    assert lists == ["LIST '' 500", "LIST '' 125", "LIST '' 31", "PAGE t 31 -", "LIST '' 31"]
+
+
+@pytest.mark.parametrize("bug", [AttributeError("x"), TypeError("x"), NameError("x")], ids=repr)
+@pytest.mark.parametrize("before", [[], [START]], ids=["list", "watch"])
+async def test_a_programming_error_is_no_outage(bug: Exception, before: list[Any]) -> None:
+    """When a source raises what only a bug can, the reflector should end with it: a retry would hide it for ever."""
+    with pytest.raises(type(bug)) as caught:
+        async with running(Source([*before, bug])) as one:
+            await one.until(100)
+    assert caught.value is bug
+
+
+async def test_pulse() -> None:
+    """When requests fail and succeed, health should know the last contact, the failures in a row, and the last error."""
+    no = ApiError("no", status=503)
+    async with running(Source([no, no, 5, START, [10, Bookmark("11"), 50, no, FOREVER]])) as one:
+        await one.until(0.5)
+        assert (one.connection.failures, one.connection.failing, one.connection.last_error) == (1, True, no)
+        await one.until(2.5)
+        assert one.connection.failures == 2
+        await one.until(8)
+        assert (one.connection.failures, one.connection.failing) == (0, False)
+        await one.until(30)
+        assert one.connection.silence == pytest.approx(30 - 17.4)
+        await one.until(68)
+        assert (one.connection.failures, one.connection.failing) == (1, True)
+
+
+async def test_metrics() -> None:
+    """When requests end, they should be counted by verb and outcome."""
+    answers = [
+        ApiError("no", status=503),
+        TimeoutError(),
+        START,
+        [item("b", "11")],
+        ApiError("x", reason="ConnectionError"),
+        ValueError("x"),
+        [],
+        EXPIRED,
+        page("20"),
+    ]
+    async with running(Source(answers)) as one:
+        await one.until(200)
+        assert one.counter.requests == [
+            ("list", "503"),
+            ("list", "timeout"),
+            ("list", "ok"),
+            ("watch", "ok"),
+            ("watch", "ConnectionError"),
+            ("watch", "error"),
+            ("watch", "ShortWatch"),
+            ("watch", "410"),
+            ("list", "ok"),
+        ]

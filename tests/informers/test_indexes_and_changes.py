@@ -1,0 +1,250 @@
+"""The indexes of an informer, and its iterator of changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from informer import (
+    Event,
+    InformerError,
+    InformerFactory,
+    InformerOptions,
+    Item,
+    KubeObject,
+    ListOptions,
+    NotSyncedError,
+    Page,
+    SharedInformer,
+    SyncError,
+    WatchOptions,
+)
+from informer.core._aio import TimeSlice
+from informer.testing import FakeApiServer
+from tests.informers.failing import HOUR, Bug, bug_at, nothing_left
+from tests.support import WIDGETS, Replay, by_spec, gone, good, names, obj, short, source
+
+
+async def test_index():
+    """When an index is added before the start or while running, it should be complete; its function must be plain."""
+    fake = source()
+    fake.create("a", {"tags": ["x"]})
+    informer = SharedInformer(fake)
+    early = informer.add_index("early", by_spec("tags"))
+    async with informer:
+        await informer.wait_for_sync(timeout=10)
+        late = informer.add_index("late", by_spec("tags"))
+        assert names(early["x"]) == names(late["x"]) == ["a"]
+        fake.update("a", {"tags": ["y"]})
+        await asyncio.sleep(1)
+        assert list(early["x"]) == list(late["x"]) == []
+        assert names(informer.lister.by_index("late", "y")) == ["a"]
+
+    async def values(_: KubeObject) -> list[str]:
+        return []
+
+    with pytest.raises(TypeError, match="'coroutine'"):
+        informer.add_index("coroutine", values)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("when", ["before the start", "before the sync", "late"])
+async def test_changes(when: str):
+    """When changes are iterated, every object should come first as initial, then each change, and then the end."""
+    fake = source("a")
+    informer = SharedInformer(fake)
+    told: list = []
+
+    async def follow() -> None:
+        async with informer.changes() as changes:
+            told.extend([short(change)[:2] + short(change)[3:] async for change in changes])
+
+    task = asyncio.create_task(follow())
+    if when == "before the start":
+        await asyncio.sleep(1)
+    async with informer:
+        if when == "late":
+            task.cancel()
+            await informer.wait_for_sync(timeout=10)
+            task = asyncio.create_task(follow())
+        await informer.wait_for_sync(timeout=10)
+        await asyncio.sleep(1)
+        fake.create("b")
+        fake.delete("b")
+        await asyncio.sleep(1)
+    await task
+    assert [word for word, *_ in told] == ["add", "add", "delete"]
+    nothing_left()
+
+
+async def test_initial_flag_of_changes():
+    """When objects were there at the beginning, their adds should be flagged, and later ones not."""
+    fake = source("a")
+    async with SharedInformer(fake) as informer:
+        await informer.wait_for_sync(timeout=10)
+        async with informer.changes() as changes:
+            first = await anext(changes)
+            fake.create("b")
+            second = await anext(changes)
+            assert (first.initial, second.initial) == (True, False)
+
+
+async def test_changes_and_a_bug():
+    """When a bug ends the informer, who iterates in another task should get an InformerError with the cause."""
+    informer = SharedInformer(source("a"))
+    bug_at(informer, 10)
+
+    async def follow() -> None:
+        async with informer.changes() as changes:
+            async for _ in changes:
+                pass
+
+    task = asyncio.create_task(follow())
+    with pytest.raises(Bug):
+        async with informer:
+            await asyncio.sleep(HOUR)
+    with pytest.raises(InformerError, match="died") as caught:
+        await task
+    assert isinstance(caught.value.__cause__, Bug)
+    with pytest.raises(InformerError, match="ended"):
+        async with informer.changes():
+            pass
+    nothing_left()
+
+
+async def test_leaving_changes_early():
+    """When iterating stops early, nothing should be left: no queue that grows, no generator, no one who waits."""
+    fake = source("a", "b")
+    async with SharedInformer(fake) as informer:
+        await informer.wait_for_sync(timeout=10)
+        async with informer.changes() as changes:
+            async for _ in changes:
+                break
+        assert informer._handlers._queues == []
+        assert [change async for change in changes] == []
+
+        async with informer.changes() as changes:
+            await anext(changes)
+            await anext(changes)
+            waiting = asyncio.create_task(anext(changes, None))
+            await asyncio.sleep(1)
+        assert await waiting is None
+
+
+async def test_changes_with_a_timeout():
+    """When a reader waits for each change with a timeout, one that passes should lose no change and not look like the end."""
+    fake, told = source("a"), []
+    async with SharedInformer(fake) as informer, informer.changes() as changes:
+        for number in range(5):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(1):
+                    while True:
+                        told.append((await anext(changes)).object.name)
+            fake.create(f"b{number}")
+        assert told == ["a", "b0", "b1", "b2", "b3"]
+
+
+async def test_two_readers_of_one_iterator():
+    """When two tasks wait for the next change of one iterator, the second should be refused, and the first get it."""
+    fake = source("a")
+    async with SharedInformer(fake) as informer, informer.changes() as changes:
+        await anext(changes)
+        first = asyncio.ensure_future(anext(changes))
+        await asyncio.sleep(1)
+        with pytest.raises(RuntimeError, match="an iterator of its own"):
+            await anext(changes)
+        fake.create("b")
+        assert (await first).object.name == "b"
+
+
+async def test_a_slow_reader_of_changes():
+    """When a reader of changes is slow, its backlog should be merged by key and it should stay in step."""
+    fake = source("a")
+    replay = Replay()
+    async with SharedInformer(fake, options=InformerOptions(max_backlog=3)) as informer:
+        await informer.wait_for_sync(timeout=10)
+        async with informer.changes() as changes:
+            for number in range(50):
+                fake.update("a", {"n": number})
+                await asyncio.sleep(0.01)
+            async with asyncio.timeout(10):
+                async for change in changes:
+                    replay(change)
+                    if replay.known["default/a"]["spec"] == {"n": 49}:
+                        break
+        assert len(replay.calls) <= 4
+
+
+class Large:
+    """A source of 50,000 objects, and of the changes that a test puts into `changes`."""
+
+    resource = WIDGETS
+
+    def __init__(self) -> None:
+        objects = (KubeObject(b'{"spec":{}}', f"o{number}", "ns") for number in range(50_000))
+        self.page = Page([Item(one.key, "", "1", {}, one) for one in objects], "1")
+        self.changes: asyncio.Queue[Event[KubeObject]] = asyncio.Queue()
+
+    async def list(self, _: ListOptions, /) -> Page[KubeObject]:
+        return self.page
+
+    @asynccontextmanager
+    async def watch(self, _: WatchOptions, /) -> AsyncIterator[AsyncIterator[Event[KubeObject]]]:
+        async def changes() -> AsyncIterator[Event[KubeObject]]:
+            while True:
+                yield await self.changes.get()
+
+        yield changes()
+
+
+async def test_an_index_on_a_large_cache():
+    """When an index is added to a cache of 50,000 objects, the loop should go on; until it is built, reading it should say so, and
+    whatever changes meanwhile be in it.
+    """
+    large = Large()
+    async with SharedInformer(large) as informer:
+        await informer.wait_for_sync(timeout=60)
+        calls, turns = [0], [0]
+
+        def by_name(obj: KubeObject) -> list[str]:
+            calls[0] += 1
+            return [obj["spec"].get("tag", "none")]
+
+        index = informer.add_index("tag", by_name)
+        assert calls[0] < 10_000
+        with pytest.raises(NotSyncedError, match="index 'tag' is still being built"):
+            index["none"]
+        ready = asyncio.create_task(informer.wait_for_sync(timeout=60))
+        for change in (
+            good(obj("o49999", 2, tag="changed")),
+            gone(obj("o49998", 3)),
+            good(obj("new", 4, tag="changed")),
+        ):
+            large.changes.put_nowait(change)
+        while not ready.done():
+            before = calls[0]
+            await asyncio.sleep(0)
+            turns[0] = max(turns[0], calls[0] - before)
+        await ready
+        assert turns[0] < 10_000
+        assert names(index["changed"]) == ["new", "o49999"]
+        assert len(index["none"]) == 49_998
+
+
+@pytest.mark.parametrize("namespace", [None, ["team-a"]], ids=["one scope", "several namespaces"])
+async def test_stop_while_an_index_is_built(namespace: list[str] | None, monkeypatch: pytest.MonkeyPatch):
+    """When the informer stops before an index is built, `wait_for_sync` should fail, since the index stays unreadable."""
+    async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
+        for number in range(200):
+            server.create(WIDGETS, {"metadata": {"name": f"o{number}", "namespace": "team-a"}})
+        async with InformerFactory(api) as factory:
+            informer = factory.informer(WIDGETS, namespace=namespace)
+            await informer.wait_for_sync()
+            monkeypatch.setattr(TimeSlice, "expired", lambda _: True)  # index one object per iteration of the loop
+            informer.add_index("name", lambda one: [one.name])
+            ready = asyncio.create_task(informer.wait_for_sync())
+        assert not informer.readable
+        with pytest.raises(SyncError, match="an index is still being built"):
+            await ready
