@@ -27,6 +27,18 @@ def blocks(name: str, language: str = "python") -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```$", page(name), re.MULTILINE | re.DOTALL)
 
 
+def prose(name: str) -> str:
+    """The text of a page without its blocks of code."""
+    return re.sub(r"^```.*?^```$", "", page(name), flags=re.MULTILINE | re.DOTALL)
+
+
+def anchors(name: str) -> set[str]:
+    """The fragments that lead to a place in a page on a code host: its headings, and its `<a id>` elements."""
+    headings = re.findall(r"^#+ (.*)", prose(name), re.MULTILINE)
+    slugs = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return slugs | set(re.findall(r'<a id="(.*?)">', page(name)))
+
+
 def defined(text: str) -> str:
     """What a block of Python is known by: the last function or class that it defines at the top, or else the last name."""
     names = re.findall(r"^(?:async )?(?:def|class) (\w+)", text, re.MULTILINE)
