@@ -15,7 +15,7 @@ from tests.bench.operators.scene import ROOT
 PHASES = {"new": "new objects", "restart": "a restart, in which every reconcile is a no-op"}
 
 
-def _require_importable(checkout: Path) -> None:
+def require_importable(checkout: Path) -> None:
     """Exit unless the operator would import the library from this checkout, and not from an installed copy."""
     command = [sys.executable, "-P", "-c", "import informer; print(informer.__file__)"]
     found = subprocess.check_output(command, env=os.environ | {"PYTHONPATH": str(checkout)}, text=True)
@@ -27,7 +27,7 @@ def compare(other: Path, scene: str, objects: int, pairs: int) -> None:
     """Print the CPU seconds of each pair, and the median ratio. The seconds include starting the process."""
     checkouts = [ROOT.resolve(), other.resolve()]
     for checkout in checkouts:
-        _require_importable(checkout)
+        require_importable(checkout)
     ratios: dict[str, list[float]] = {phase: [] for phase in PHASES}
     for pair in range(pairs):
         # Alternate the order, so that a drift of the machine affects both sides alike.

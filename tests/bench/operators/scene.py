@@ -49,10 +49,10 @@ async def for_each(numbers: range, call: Callable[[str], Awaitable[object]]) -> 
     await asyncio.gather(*(work() for _ in range(8)))
 
 
-async def create_websites(cluster: Cluster, numbers: range) -> None:
+async def create_websites(cluster: Cluster, numbers: range, namespace: str = "default") -> None:
     def create(name: str) -> Awaitable[object]:
         head = {"apiVersion": WEBSITES.api_version, "kind": WEBSITES.kind, "metadata": {"name": name}}
-        return cluster.request("POST", WEBSITES.path("default"), head | {"spec": {"domain": f"{name}.example"}})
+        return cluster.request("POST", WEBSITES.path(namespace), head | {"spec": {"domain": f"{name}.example"}})
 
     await for_each(numbers, create)
 
@@ -83,26 +83,37 @@ class Operator:
         if not await self.process.stdout.readline():
             raise RuntimeError("the operator has ended before it handled all objects")
 
-    async def rests(self) -> None:
+    async def rests(self, seconds: float = QUIET_SECONDS) -> None:
         before = -1.0
         while self.cpu_seconds - before > 0.02:
             before = self.cpu_seconds
-            await asyncio.sleep(QUIET_SECONDS)
+            await asyncio.sleep(seconds)
 
 
-@asynccontextmanager
-async def running(
-    cluster: Cluster, program: str, objects: int, scene: str, checkout: Path = ROOT
-) -> AsyncIterator[Operator]:
-    """Run `with_informer` or `with_kopf` on the library in a checkout, with cached bytecode as in a good image."""
-    environment = os.environ | {
+def environment(cluster: Cluster, checkout: Path) -> dict[str, str]:
+    """Return the environment for a program on the library in a checkout, with cached bytecode as in a good image."""
+    return os.environ | {
         "KUBECONFIG": str(cluster.kubeconfig),
         "PYTHONPATH": str(checkout),
         "PYTHONDONTWRITEBYTECODE": "",
         "PYTHONPYCACHEPREFIX": str(ROOT / "build/bench/bytecode"),
         "PYTHONHASHSEED": "0",
     }
-    command = [sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects), scene]
-    process = await asyncio.create_subprocess_exec(*command, env=environment, stdout=subprocess.PIPE)
+
+
+@asynccontextmanager
+async def running(
+    cluster: Cluster,
+    program: str,
+    objects: int | str,
+    scene: str,
+    checkout: Path = ROOT,
+    *options: str,
+    namespace: str = "default",
+) -> AsyncIterator[Operator]:
+    """Run `with_informer` or `with_kopf` on the library in a checkout."""
+    variables = environment(cluster, checkout) | {"WEBSITES_NAMESPACE": namespace}
+    command = [sys.executable, Path(__file__).with_name(f"{program}.py"), str(objects), scene, *options]
+    process = await asyncio.create_subprocess_exec(*command, env=variables, stdout=subprocess.PIPE)
     async with within(process, GIVE_UP_SECONDS):
         yield Operator(process)

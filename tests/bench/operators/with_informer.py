@@ -1,6 +1,7 @@
-"""The operator of the benchmark. Its arguments are the number of Websites and the scene."""
+"""The operator of the benchmark. Its arguments are the numbers of Websites, the scene, and optionally `small_client`."""
 
 import asyncio
+import os
 import sys
 
 from children import SCENES
@@ -9,6 +10,8 @@ from informer import Resource
 from informer.controller import Condition, Manager
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
+NAMESPACE = os.environ["WEBSITES_NAMESPACE"]
+MILESTONES = {int(count) for count in sys.argv[1].split(",")}
 children = SCENES[sys.argv[2]]
 RESOURCES = {
     plural: Resource(*version.rpartition("/")[::2], plural, kind=kind) for version, kind, plural, _ in children("", "")
@@ -23,7 +26,7 @@ async def reconcile(website, context):
     await context.patch_status({"domain": domain}, Condition("Ready", True, "Published"))
     if website.name not in handled:
         handled.add(website.name)
-        if len(handled) == int(sys.argv[1]):
+        if len(handled) in MILESTONES:
             print(flush=True)
 
 
@@ -32,9 +35,10 @@ async def clean_up(_website, _context):
 
 
 async def main():
-    async with Manager("websites", leader_election=False, port=None) as manager:
+    options = dict.fromkeys(sys.argv[3:], True)
+    async with Manager("websites", leader_election=False, port=None, **options) as manager:
         websites, *owned = (
-            manager.factory.informer(one, namespace="default") for one in (WEBSITES, *RESOURCES.values())
+            manager.factory.informer(one, namespace=NAMESPACE) for one in (WEBSITES, *RESOURCES.values())
         )
         manager.controller(websites, reconcile).owns(*owned).finalizer("example.test/domain", clean_up)
         await manager.run()

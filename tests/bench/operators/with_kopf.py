@@ -10,6 +10,8 @@ from children import SCENES
 from kubernetes_asyncio import config
 
 WEBSITES = ("example.test", "v1", "websites")
+NAMESPACE = os.environ["WEBSITES_NAMESPACE"]
+MILESTONES = {int(count) for count in sys.argv[1].split(",")}
 children = SCENES[sys.argv[2]]
 handled = set()
 
@@ -33,7 +35,7 @@ async def publish(name, spec, status, patch, memo, **_):
         body = {"apiVersion": version, "kind": kind} | child
         kopf.append_owner_reference(body)
         answer = await memo.api.call_api(
-            f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/default/{plural}/{name}",
+            f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/{NAMESPACE}/{plural}/{name}",
             "PATCH",
             query_params=[("fieldManager", "websites"), ("force", "true")],
             header_params={"Content-Type": "application/apply-patch+yaml; charset=utf-8"},
@@ -48,7 +50,7 @@ async def publish(name, spec, status, patch, memo, **_):
         patch.status.update(domain=spec["domain"], conditions=[ready])
     if name not in handled:
         handled.add(name)
-        if len(handled) == int(sys.argv[1]):
+        if len(handled) in MILESTONES:
             print(flush=True)
 
 
@@ -57,4 +59,4 @@ async def clean_up(**_):
     pass
 
 
-kopf.run(standalone=True, namespaces=["default"])
+kopf.run(standalone=True, namespaces=[NAMESPACE])
