@@ -63,6 +63,8 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         formatter_class=raw,
     )
     whole.add_argument("--version", action="store_true", help="show the version and exit")
+    # As in kubectl, -v may also come before the command. A command's default would overwrite a shared `dest`.
+    whole.add_argument("-v", action="store_true", dest="verbose_first", help=argparse.SUPPRESS)
     commands = whole.add_subparsers(dest="command", prog=prog, metavar="COMMAND", help=argparse.SUPPRESS)
     scan = commands.add_parser(
         "scan",
@@ -120,8 +122,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     demo.add_argument(
         "--pace", type=float, default=1.0, metavar="N", help="seconds to pause before each step (default: %(default)s)"
     )
-    demo.set_defaults(verbose=False)
-    for command in (scan, watch):
+    for command in (scan, watch, demo):
         command.add_argument("-v", "--verbose", action="store_true", help="print the library's log to stderr")
     return whole
 
@@ -211,6 +212,7 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     if options.command is None:
         whole.print_help()
         sys.exit(0)
+    options.verbose |= options.verbose_first
     try:
         options.check = [parse_check(text, allow) for text, *allow in getattr(options, "check", ())]
     except argparse.ArgumentTypeError as error:
