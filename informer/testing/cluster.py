@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
+from informer.core.loop_thread import LoopThread
 from informer.core.resource import Resource, built_in_kind, singular
 from informer.core.selectors import compile_label_selector
 from informer.testing.apiserver import builtin
 from informer.testing.apiserver.history import History, Key
 from informer.testing.apiserver.objects import Objects, Propagation, Served, Validator, WriteOptions
+from informer.testing.threads import in_serving_thread, other_thread
 from informer.testing.virtual import now as loop_now
 
 PathParts: TypeAlias = tuple[str, str, str]
@@ -33,6 +35,8 @@ class FakeCluster:
         seed: The seed for UIDs and generated names, which are therefore the same in every test run.
     """
 
+    _serving_thread: LoopThread[Any] | None = None  # set inside `with FakeApiServer(...)`
+
     def __init__(
         self, resources: Iterable[Resource] = (), *, now: Callable[[], datetime] = loop_now, seed: int = 0
     ) -> None:
@@ -46,6 +50,7 @@ class FakeCluster:
 
     # ------------------------------------------------------------------ resources
 
+    @in_serving_thread
     def add_resource(
         self,
         resource: Resource,
@@ -83,6 +88,7 @@ class FakeCluster:
         self._served[path] = Served(resource, self._history.table(), kind, status, typed_items, validate, scale)
         self._removed.discard(path)
 
+    @in_serving_thread
     def remove_resource(self, resource: Resource) -> None:
         """Delete a resource and all its objects, as if its CRD had been deleted. Finalizers are ignored."""
         served = self._find(resource)
@@ -93,6 +99,7 @@ class FakeCluster:
 
     # ------------------------------------------------------------------ objects, without HTTP
 
+    @in_serving_thread
     def create(self, resource: Resource, obj: Mapping[str, Any]) -> dict[str, Any]:
         """Create an object. Unlike a POST request, this also stores the object's `status`.
 
@@ -110,6 +117,7 @@ class FakeCluster:
         namespace = (obj.get("metadata") or {}).get("namespace")
         return self._objects.create(served, self._key(served, "", namespace)[0], obj, _AS_GIVEN).copy()
 
+    @in_serving_thread
     def update(self, resource: Resource, obj: Mapping[str, Any]) -> dict[str, Any]:
         """Replace an object. Unlike a PUT request, this also replaces the object's `status`.
 
@@ -128,6 +136,7 @@ class FakeCluster:
         key = self._key(served, meta.get("name", ""), meta.get("namespace"))
         return self._objects.update(served, key, obj, _AS_GIVEN).copy()
 
+    @in_serving_thread
     def patch(
         self,
         resource: Resource,
@@ -154,6 +163,7 @@ class FakeCluster:
         served = self._find(resource)
         return self._objects.patch(served, self._key(served, name, namespace), patch, _AS_GIVEN).copy()
 
+    @in_serving_thread
     def delete(
         self, resource: Resource, name: str, *, namespace: str | None = None, propagation: Propagation | None = None
     ) -> None:
@@ -187,6 +197,7 @@ class FakeCluster:
     def finish_deletions(self, finish: bool) -> None:
         self._objects.finish_deletions = finish
 
+    @in_serving_thread
     def get(self, resource: Resource, name: str, *, namespace: str | None = None) -> dict[str, Any]:
         """Return a copy of an object, as a plain dict.
 
@@ -202,6 +213,7 @@ class FakeCluster:
         served = self._find(resource)
         return served.get(self._key(served, name, namespace)).copy()
 
+    @in_serving_thread
     def objects(
         self, resource: Resource, *, namespace: str | None = None, label_selector: str = ""
     ) -> list[dict[str, Any]]:
@@ -219,6 +231,7 @@ class FakeCluster:
         stored = sorted(self._find(resource).table.objects.items())
         return [one.copy() for key, one in stored if namespace in (None, key[0]) and matches(one.labels)]
 
+    @in_serving_thread
     def put_raw(
         self, resource: Resource, name: str, raw: bytes | Callable[[str], bytes], *, namespace: str | None = None
     ) -> str:
@@ -250,11 +263,13 @@ class FakeCluster:
         return str(self._history.version)
 
     @resource_version.setter
+    @in_serving_thread
     def resource_version(self, version: str) -> None:
         if int(version) < self._history.version:
             raise ValueError(f"the counter is at {self._history.version}; to go back, use restore()")
         self._history.version = int(version)
 
+    @in_serving_thread
     def compact(self, version: str | None = None) -> None:
         """Discard the history of changes up to a resource version, as etcd compaction does.
 
@@ -270,6 +285,7 @@ class FakeCluster:
         """
         self._history.compact(self._history.version if version is None else int(version))
 
+    @in_serving_thread
     def restore(self, version: str) -> None:
         """Roll all objects back to an earlier resource version, as restoring an etcd backup does.
 
@@ -284,12 +300,26 @@ class FakeCluster:
         """
         self._history.restore(int(version))
 
-    def drop_events(self) -> AbstractContextManager[None]:
+    @contextmanager
+    def drop_events(self) -> Iterator[None]:
         """Return a context manager inside which changes are stored, but never sent as watch events."""
-        return self._history.silence()
+        self._count_silence(+1)
+        try:
+            yield
+        finally:
+            self._count_silence(-1)
+
+    @in_serving_thread
+    def _count_silence(self, change: int) -> None:
+        self._history.silencers += change
 
     def table(self, resource: Resource) -> tuple[Served, History]:
         """Return the internal storage of a resource and the shared history. Only this package's fakes need them."""
+        if other_thread(self):
+            raise RuntimeError(
+                "a FakeListerWatcher cannot read from a FakeApiServer that serves from a thread; "
+                "start the server with `async with`, or read from it over HTTP"
+            )
         return self._find(resource), self._history
 
     def _find(self, resource: Resource) -> Served:

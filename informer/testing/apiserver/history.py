@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import bisect
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from attrs import Factory, define, field, frozen
@@ -123,12 +122,14 @@ class History:
     Attributes:
         version: The resource version of the latest write.
         compacted: The version up to which the logs have been discarded.
+        silencers: The number of open `drop_events` blocks. While it is positive, changes are logged as silent, so that
+            no current or future watch sends them.
     """
 
     version: int = 1
     compacted: int = 0
     tables: list[Table] = Factory(list)
-    _silent: int = field(default=0, init=False)
+    silencers: int = field(default=0, init=False)
 
     def table(self) -> Table:
         """Create an empty table. Watches from earlier versions expire, as they do after a CRD is reinstalled."""
@@ -140,7 +141,7 @@ class History:
         """Increment the version counter, and store the object that `make` builds for the new version."""
         self.version += 1
         stored = make(self.version)
-        self._log(table, LogEntry(self.version, key, table.objects.get(key), stored, silent=self._silent > 0))
+        self._log(table, LogEntry(self.version, key, table.objects.get(key), stored, silent=self.silencers > 0))
         table.objects[key] = stored
         return stored
 
@@ -149,17 +150,8 @@ class History:
         self.version += 1
         last = make(self.version)
         old = table.objects.pop(key)
-        self._log(table, LogEntry(self.version, key, old, None, last, silent=self._silent > 0))
+        self._log(table, LogEntry(self.version, key, old, None, last, silent=self.silencers > 0))
         return last
-
-    @contextmanager
-    def silence(self) -> Iterator[None]:
-        """Mark the changes made inside the block as silent, so that no current or future watch sends them."""
-        self._silent += 1
-        try:
-            yield
-        finally:
-            self._silent -= 1
 
     def compact(self, version: int) -> None:
         """Discard all log entries up to and including a version."""

@@ -20,6 +20,7 @@ from informer.testing.apiserver import api_errors, encoding, metadata_rules, pat
 from informer.testing.apiserver.api_errors import Cause, StatusError
 from informer.testing.apiserver.builtin import BuiltIn, DecodeError, built_in, duplicate_ports
 from informer.testing.apiserver.history import History, Key, Stored, Table
+from informer.testing.apiserver.initial_status import initial_status
 from informer.testing.apiserver.managed_fields import BEFORE_FIRST_APPLY, Conflict, Manager, Ownership
 from informer.testing.apiserver.requests import RecordedRequest
 
@@ -163,13 +164,20 @@ class WriteOptions:
 
 @define(eq=False)
 class Objects:
-    """Creates, updates, patches and deletes objects as the API server would."""
+    """Creates, updates, patches and deletes objects as the API server would.
+
+    Attributes:
+        adds_status: Whether a new object without a status gets the initial status of its kind.
+        after_write: Called after an object has been stored or removed, except by `put_raw`.
+    """
 
     history: History
     served: Mapping[tuple[str, str, str], Served]
     now: Callable[[], datetime]
     random: random.Random = field(factory=lambda: random.Random(0))  # seeded, so names and UIDs are repeatable
     finish_deletions: bool = True
+    adds_status: bool = False
+    after_write: Callable[[Served, Key], None] = lambda _served, _key: None
 
     def create(
         self, served: Served, namespace: str, obj: Mapping[str, Any], options: WriteOptions, *, applied: bool = False
@@ -204,6 +212,9 @@ class Objects:
             owners = Ownership(built_in=served.built_in is not None)
             owners.update({}, new, options.update_by(served), self._timestamp())
             meta["managedFields"] = owners.entries()
+        if self.adds_status and new.get("status") is None:  # this comes last, because no field manager owns it
+            status = initial_status(served.resource, new)
+            new |= {} if status is None else {"status": status}
         return self._put(served, (namespace, name), new, dry_run=options.dry_run)
 
     def create_by_put(self, served: Served, key: Key, obj: Mapping[str, Any], options: WriteOptions) -> Stored:
@@ -395,7 +406,9 @@ class Objects:
         if dry_run:
             old = served.table.objects.get(key)
             return served.stored(key, old.version if old else 0, new)
-        return self.history.put(served.table, key, lambda version: served.stored(key, version, new))
+        stored = self.history.put(served.table, key, lambda version: served.stored(key, version, new))
+        self.after_write(served, key)
+        return stored
 
     def _remove(self, served: Served, key: Key, new: Mapping[str, Any], *, dry_run: bool) -> Stored:
         before = served.table.objects[key]
@@ -406,7 +419,11 @@ class Objects:
             # malformed bytes from `put_raw` have no metadata in which to set the version
             return Stored(key, version, before.item, before.whole)
 
-        return last(before.version) if dry_run else self.history.remove(served.table, key, last)
+        if dry_run:
+            return last(before.version)
+        removed = self.history.remove(served.table, key, last)
+        self.after_write(served, key)
+        return removed
 
     @staticmethod
     def _check_new(served: Served, namespace: str, name: str, meta: Mapping[str, Any]) -> None:

@@ -1,0 +1,153 @@
+"""`with FakeApiServer(...)`: a server in a thread, as tests of blocking code use it."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from informer import InformerFactory, ListOptions
+from informer.resources import CONFIG_MAPS, PODS
+from informer.testing import FakeApiServer, FakeListerWatcher, StatusError, faults, match
+
+
+@pytest.fixture
+def threaded():
+    with FakeApiServer([CONFIG_MAPS]) as server:
+        yield server
+
+
+def connection(server):
+    return closing(HTTPConnection(server.url.removeprefix("http://"), timeout=60))
+
+
+def status_of_a_list(server):
+    with connection(server) as client:
+        client.request("GET", CONFIG_MAPS.path())
+        return client.getresponse().status
+
+
+def named(name):
+    return {"metadata": {"name": name}}
+
+
+def test_writes_from_many_threads(threaded):
+    """When several threads write at once, a watch should get every event, in the order of the versions."""
+    with connection(threaded) as client, ThreadPoolExecutor(4) as pool:
+        client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
+        watch = client.getresponse()
+        made = list(pool.map(lambda number: threaded.create(CONFIG_MAPS, named(f"c{number}")), range(100)))
+        versions = [int(json.loads(watch.readline())["object"]["metadata"]["resourceVersion"]) for _ in made]
+    assert versions == list(range(2, 102))
+
+
+def test_orders_for_a_watch(threaded):
+    """When the test drops an event and expires an idle watch, the watch should act on that without other activity."""
+    with connection(threaded) as client:
+        client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
+        watch = client.getresponse()
+        with threaded.drop_events():
+            threaded.create(CONFIG_MAPS, named("lost"))
+        threaded.create(CONFIG_MAPS, named("sent"))
+        threaded.expire_watches()
+        events = [json.loads(line) for line in watch]
+    assert [event["object"]["metadata"].get("name") for event in events] == ["sent", None]
+    assert events[1]["object"]["code"] == 410
+
+
+def test_every_method_is_handed_over():
+    """When a public method touches the server's state, it should be decorated to run in the serving thread."""
+    methods = inspect.getmembers(FakeApiServer, inspect.isfunction)
+    direct = {name for name, method in methods if name[0] != "_" and not hasattr(method, "__wrapped__")}
+    assert direct == {"api_client", "kubeconfig", "table"}
+
+
+def test_errors_reach_the_caller(threaded):
+    """When a method fails in the serving thread, the caller should get the same exception."""
+    with pytest.raises(StatusError, match="not found"):
+        threaded.get(CONFIG_MAPS, "missing")
+    with pytest.raises(ValueError, match="use restore"):
+        threaded.resource_version = "0"
+
+
+def test_a_fault_uses_the_server(threaded):
+    """When a fault calls a method of the server, it should not wait for its own thread."""
+
+    async def fault(_exchange, proceed):
+        threaded.create(CONFIG_MAPS, named("by-fault"))
+        await proceed()
+
+    threaded.faults.add(match("list"), fault)
+    assert status_of_a_list(threaded) == 200
+    assert threaded.get(CONFIG_MAPS, "by-fault")
+
+
+def test_a_rule_is_removed_during_a_request(threaded):
+    """When a rule is removed while the server looks for a fault, the next rule should not be skipped."""
+    first = threaded.faults.add(match(when=lambda _: bool(threaded.faults.remove(first))), faults.Pass())
+    threaded.faults.add(match("list"), faults.Answer(503))
+    assert status_of_a_list(threaded) == 503
+
+
+def test_a_restart(threaded):
+    """When a blocking test runs `stop`, `start` and `wait_until` on loops of its own, they should act on the server."""
+    asyncio.run(threaded.stop())
+    with pytest.raises(ConnectionRefusedError):
+        status_of_a_list(threaded)
+    threaded.create(CONFIG_MAPS, named("meanwhile"))
+    asyncio.run(threaded.start())
+    assert status_of_a_list(threaded) == 200
+    asyncio.run(threaded.wait_until(lambda: threaded.open_connections == 0))
+    with pytest.raises(TimeoutError, match="the last requests were"):
+        asyncio.run(threaded.wait_until(lambda: False, timeout=0))
+
+
+def test_an_asyncio_client(threaded):
+    """When an informer runs on another event loop, it should see what the test writes."""
+
+    async def main():
+        async with threaded.api_client() as api, InformerFactory(api) as factory:
+            informer = factory.informer(CONFIG_MAPS)
+            await factory.wait_for_sync(timeout=60)
+            threaded.create(CONFIG_MAPS, named("c"))
+            return await informer.wait_until("default/c", bool, timeout=60)
+
+    assert asyncio.run(main()).name == "c"
+
+
+def test_the_end_of_the_block():
+    """When the block ends with an open watch, no thread should remain, and the server should be usable again."""
+    before, server = set(threading.enumerate()), FakeApiServer([CONFIG_MAPS])
+    for name in ("first", "second"):
+        with server:
+            client = HTTPConnection(server.url.removeprefix("http://"), timeout=60)
+            client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
+            asyncio.run(server.wait_until(lambda: server.open_watches() == 1))
+            server.create(CONFIG_MAPS, named(name))
+        client.close()
+        assert set(threading.enumerate()) <= before
+    assert len(server.objects(CONFIG_MAPS)) == 2
+
+
+def test_a_failed_start(threaded):
+    """When the port is taken or the server is running, `with` should raise and leave no thread."""
+    before = set(threading.enumerate())
+    with pytest.raises(OSError, match="bind"), FakeApiServer(port=int(threaded.url.rpartition(":")[2])):
+        pass
+    with pytest.raises(RuntimeError, match="already running"), threaded:
+        pass
+    assert set(threading.enumerate()) <= before
+    assert status_of_a_list(threaded) == 200
+
+
+def test_an_in_memory_source(threaded):
+    """When a FakeListerWatcher would share the storage with the serving thread, it should say so and not miss events."""
+    threaded.add_resource(PODS)
+    with pytest.raises(RuntimeError, match="serves from a thread"):
+        asyncio.run(FakeListerWatcher(PODS, cluster=threaded).list(ListOptions()))
