@@ -21,6 +21,7 @@ For each write that contains an instance:
 6. `write_back` compares that JSON with the stored object, so that the request changes only what the caller changed.
 
 `decode_errors` serves informers that use `decode=` instead of a model: it finds the field that an exception is about.
+`status` serves waits: it reads the conditions and counters of a `KubeObject`, a dict or a client's class.
 """
 
 from __future__ import annotations

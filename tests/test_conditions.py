@@ -1,0 +1,177 @@
+"""The verdict of each condition, for each representation of an object. tests/real compares them with kubectl's."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from kubernetes_asyncio import client
+
+from informer import KubeObject, Resource, WaitError
+from informer.conditions import has_condition, job_succeeded, pod_ready, pod_succeeded, rolled_out
+from informer.models.reader import Reader
+from tests.waits.objects import COMPLETE, FAILED, condition
+
+EARLY, LATE = "2026-01-01T00:00:00Z", "2026-01-01T00:10:00Z"
+TERMINATING = {"deletionTimestamp": LATE}
+READY = {"phase": "Running", "conditions": [condition("Ready")]}
+STUCK = [condition("Progressing", "False", reason="ProgressDeadlineExceeded", lastUpdateTime=LATE)]
+POD = {"containers": [{"name": "main"}]}
+WORKLOAD = {"selector": {}, "template": {"spec": POD}}
+
+
+def made(kind, spec, status, metadata=None):
+    metadata = {"name": "web", "namespace": "shop", "generation": 2, **(metadata or {})}
+    return {"kind": kind, "metadata": metadata, "spec": spec, "status": status}
+
+
+def job(status):
+    return made("Job", WORKLOAD, status)
+
+
+def pod(status, metadata=None):
+    return made("Pod", POD, status, metadata)
+
+
+def deployment(metadata=None, wanted=3, **status):
+    done = {"observedGeneration": 2, "replicas": 3, "updatedReplicas": 3, "availableReplicas": 3}
+    return made("Deployment", {**WORKLOAD, "replicas": wanted}, done | status, metadata)
+
+
+def stateful_set(spec=None, **status):
+    done = {"observedGeneration": 2, "replicas": 3, "updatedReplicas": 3, "readyReplicas": 3}
+    strategy = {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}
+    whole = {**WORKLOAD, "serviceName": "web", "replicas": 3, "updateStrategy": strategy, **(spec or {})}
+    return made("StatefulSet", whole, done | status)
+
+
+def strategy(kind, **rolling):
+    return {"updateStrategy": {"type": kind, **({"rollingUpdate": rolling} if rolling else {})}}
+
+
+def daemon_set(**status):
+    counters = ("desiredNumberScheduled", "currentNumberScheduled", "updatedNumberScheduled", "numberAvailable")
+    done = {"observedGeneration": 2, "numberMisscheduled": 0, "numberReady": 2, **dict.fromkeys(counters, 2)}
+    return made("DaemonSet", {**WORKLOAD, **strategy("RollingUpdate")}, done | status)
+
+
+def written(time, part):
+    return {
+        "managedFields": [{"manager": "scaler", "fieldsV1": {"f:spec": {}}}, {"time": time, "fieldsV1": {part: {}}}]
+    }
+
+
+CASES = {
+    "complete Job": (job_succeeded, job(COMPLETE), True),
+    "Job that retries": (job_succeeded, job({"failed": 2, "succeeded": 1}), False),
+    "Job that has not failed": (job_succeeded, job({"conditions": [condition("Failed", "False")]}), False),
+    "failed Job": (job_succeeded, job(FAILED), "BackoffLimitExceeded"),
+    "succeeded pod": (pod_succeeded, pod({"phase": "Succeeded"}), True),
+    "terminating pod may succeed": (pod_succeeded, pod(READY, TERMINATING), False),
+    "evicted pod": (pod_succeeded, pod({"phase": "Failed", "reason": "Evicted"}), "Evicted"),
+    "ready pod": (pod_ready, pod(READY), True),
+    "pending pod": (pod_ready, pod({"phase": "Pending"}), False),
+    "pod with a new image": (pod_ready, pod({**READY, "observedGeneration": 1}), False),
+    "terminating pod": (pod_ready, pod(READY, TERMINATING), "Deleted"),
+    "completed pod": (pod_ready, pod({"phase": "Succeeded"}), "Succeeded"),
+    "failed pod": (pod_ready, pod({**READY, "phase": "Failed"}), "Failed"),
+    "other case": (has_condition("ready", "true"), pod(READY), True),
+    "other status": (has_condition("Ready", "False"), pod(READY), False),
+    "missing condition": (has_condition("Ready", "False"), pod({}), False),
+    "Deployment": (rolled_out, deployment(), True),
+    "old generation": (rolled_out, deployment(observedGeneration=1), False),
+    "old pod": (rolled_out, deployment(replicas=4), False),
+    "pod not updated": (rolled_out, deployment(updatedReplicas=2), False),
+    "pod not available": (rolled_out, deployment(availableReplicas=2), False),
+    "scaling down": (rolled_out, deployment(wanted=2), False),
+    "scaled to zero": (rolled_out, made("Deployment", {**WORKLOAD, "replicas": 0}, {"observedGeneration": 2}), True),
+    "never observed": (rolled_out, made("Deployment", {**WORKLOAD, "replicas": 0}, {}), False),
+    "terminating Deployment": (rolled_out, deployment(TERMINATING), "Deleted"),
+    "stuck": (
+        rolled_out,
+        deployment(written(EARLY, "f:spec"), replicas=4, conditions=STUCK),
+        "ProgressDeadlineExceeded",
+    ),
+    "stuck, status written": (
+        rolled_out,
+        deployment(written(LATE, "f:status"), replicas=4, conditions=STUCK),
+        "ProgressDeadlineExceeded",
+    ),
+    "rolled back": (rolled_out, deployment(written(LATE, "f:spec"), replicas=4, conditions=STUCK), False),
+    "stuck in the old generation": (rolled_out, deployment(observedGeneration=1, replicas=4, conditions=STUCK), False),
+    "complete, failure not cleared": (rolled_out, deployment(conditions=STUCK), False),
+    "StatefulSet": (rolled_out, stateful_set(), True),
+    "member not ready": (rolled_out, stateful_set(readyReplicas=2), False),
+    "member not updated": (rolled_out, stateful_set(updatedReplicas=2), False),
+    "member to remove": (rolled_out, stateful_set({"replicas": 2}), False),
+    "member not available": (rolled_out, stateful_set({"minReadySeconds": 9}, availableReplicas=2), False),
+    "members available": (rolled_out, stateful_set({"minReadySeconds": 9}, availableReplicas=3), True),
+    "partition": (rolled_out, stateful_set(strategy("RollingUpdate", partition=2), updatedReplicas=1), True),
+    "revision not promoted": (rolled_out, stateful_set(strategy("RollingUpdate"), updateRevision="b"), False),
+    "OnDelete": (rolled_out, stateful_set(strategy("OnDelete"), updatedReplicas=0), False),
+    "OnDelete, replaced": (rolled_out, stateful_set(strategy("OnDelete"), updateRevision="b"), True),
+    "DaemonSet": (rolled_out, daemon_set(), True),
+    "daemon not updated": (rolled_out, daemon_set(updatedNumberScheduled=1), False),
+    "daemon not available": (rolled_out, daemon_set(numberAvailable=1), False),
+}
+
+
+def representations(whole):
+    """The object as a dict, and as the item of a list, which has no kind, in a KubeObject and in a client's class."""
+    listed = KubeObject.parse(json.dumps({key: value for key, value in whole.items() if key != "kind"}).encode())
+    model = getattr(client, f"V1{whole['kind']}")
+    yield from (whole, listed)
+    if whole["kind"] != "Pod" or "observedGeneration" not in whole["status"]:  # older clients lack that field
+        yield Reader(model, Resource("", "v1", "things")).read(listed)
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_verdict(case) -> None:
+    """When a condition is given a state, it should return whether that state is reached, or raise if it never will be."""
+    met, whole, expected = CASES[case]
+    for obj in representations(whole):
+        if isinstance(expected, bool):
+            assert met(obj) is expected
+            continue
+        with pytest.raises(WaitError, match=f"{whole['kind']} shop/web") as raised:
+            met(obj)
+        assert raised.value.reason == expected
+        assert raised.value.object is obj
+
+
+@pytest.mark.parametrize(
+    ("of_status", "of_condition", "expected"),
+    [(1, None, False), (2, None, True), (2, 1, False), (1, 2, True), (None, None, True), ("1a2b", None, True)],
+)
+def test_generations(of_status, of_condition, expected) -> None:
+    """When a condition has its own observedGeneration, that should take precedence over the status's, as in kubectl."""
+    ready = condition("Ready") | ({"observedGeneration": of_condition} if of_condition else {})
+    widget = made("Widget", {}, {"observedGeneration": of_status, "conditions": [ready]})
+    assert has_condition("Ready")(widget) is expected
+
+
+def test_failed_container() -> None:
+    """When a pod has failed, the error should name the container and its exit code."""
+    killed = [{"name": "main", "state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}]
+    with pytest.raises(WaitError, match=r"container main exited with 137 \(OOMKilled\)"):
+        pod_succeeded(pod({"phase": "Failed", "containerStatuses": killed}))
+
+
+@pytest.mark.parametrize("met", [job_succeeded, pod_ready, pod_succeeded, rolled_out, has_condition("Ready")])
+def test_none(met) -> None:
+    """When a lister or `wait_until` passes None for a missing object, it should return False."""
+    assert met(None) is False
+
+
+def test_mistakes() -> None:
+    """When an object or an argument could never give the right answer, it should raise instead of returning False."""
+    with pytest.raises(TypeError, match="for a Pod, not a 'Deployment'"):
+        pod_ready(deployment())
+    with pytest.raises(TypeError, match="for a Job, not a 'Pod'"):
+        job_succeeded(client.V1Pod())
+    with pytest.raises(TypeError, match="snake_case"):
+        pod_ready(client.V1Pod(metadata=client.V1ObjectMeta(name="web")).to_dict())
+    with pytest.raises(TypeError, match="takes strings"):
+        has_condition("Ready", False)
+    with pytest.raises(ValueError, match="not the type of a condition"):
+        has_condition("Ready=False")

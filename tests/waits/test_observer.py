@@ -1,0 +1,175 @@
+"""A wait survives what an informer survives, and never concludes "not yet" from an outdated state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+import prometheus_client
+import pytest
+
+from informer import InformerFactory, InformerOptions, Resource, SyncError, conditions, connect, wait_for
+from informer.core import logs
+from informer.resources import JOBS, PODS
+from informer.testing import faults, match
+from informer.testing.faults import End
+from tests.waits.objects import COMPLETE, begin, job, now, serving_a_job, set_status
+
+
+@pytest.fixture(autouse=True)
+def _nothing_logged_yet(monkeypatch) -> None:
+    monkeypatch.setattr(logs, "_last_logged", {})
+
+
+async def test_restart() -> None:
+    """When the Job completes while the server is down, and its history is lost, it should still succeed."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, timeout=None)
+        await server.stop()
+        await asyncio.sleep(100)
+        set_status(server, COMPLETE)
+        server.compact()
+        await server.start()
+        assert (await waiting).name == "migrate"
+
+
+@pytest.mark.parametrize(("seconds", "noticed_after"), [(None, 75), (30, 30)])
+async def test_dead_connection(seconds, noticed_after) -> None:
+    """When the connection dies silently, it should succeed on a new connection, or by the list at the timeout."""
+    async with serving_a_job() as (server, api):
+        began = now()
+        waiting = await begin(api, timeout=seconds)
+        server.end_watches(end=End.STALL)
+        set_status(server, COMPLETE)
+        assert (await waiting).name == "migrate"
+        assert now() - began == pytest.approx(noticed_after, abs=1)
+
+
+async def test_down_at_the_timeout() -> None:
+    """When the server is down at the timeout, it should say that it could not look, and not that the Job is running."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, timeout=3)
+        await server.stop()
+        for wait in (waiting, await begin(api, timeout=3)):
+            with pytest.raises(SyncError, match=r"cannot read jobs\.v1\.batch shop/migrate: .*onnect"):
+                await wait
+
+
+async def test_no_response() -> None:
+    """When the server never responds, it should give up ten seconds after the timeout."""
+    async with serving_a_job() as (server, api):
+        server.faults.add(match("list"), faults.NoAnswer(End.STALL), times=None)
+        began = now()
+        with pytest.raises(SyncError, match="no response within 10 s"):
+            await (await begin(api, timeout=20))
+        assert now() - began == pytest.approx(30, abs=0.1)
+
+
+async def test_timeout_shorter_than_a_list() -> None:
+    """When the timeout is shorter than the server's latency, it should still check the object once."""
+    async with serving_a_job() as (server, api):
+        server.faults.add(match("list"), faults.Delay(2), times=None)
+        set_status(server, COMPLETE)
+        assert (await (await begin(api, timeout=0.01))).name == "migrate"
+
+
+@pytest.mark.parametrize(("seconds", "lists"), [(4, 1), (30, 2)])
+async def test_cost_of_a_timeout(seconds, lists) -> None:
+    """When the timeout expires, it should list again only if the server has been silent for some seconds."""
+    async with serving_a_job() as (server, api):
+        with pytest.raises(TimeoutError):
+            await (await begin(api, timeout=seconds))
+        assert (len(server.lists()), len(server.watches())) == (lists, 1)
+
+
+async def test_unauthorized_at_the_timeout() -> None:
+    """When the token has expired during the watch, it should repeat the list at the timeout."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, timeout=30)
+        server.faults.add(match("list"), faults.Answer(401, {"kind": "Status", "code": 401}))
+        with pytest.raises(TimeoutError):
+            await waiting
+        assert [one.status for one in server.lists()] == [200, 401, 200]
+
+
+async def test_slow_condition() -> None:
+    """When changes queue up behind a slow condition, it should skip to the current state at the timeout."""
+
+    async def slowly(obj):
+        await asyncio.sleep(10)
+        return conditions.job_succeeded(obj)
+
+    async with serving_a_job() as (server, api):
+        began = now()
+        waiting = await begin(api, slowly, timeout=15)
+        for active in range(100):
+            set_status(server, {"active": active})
+        set_status(server, COMPLETE)
+        await waiting
+        assert now() - began == pytest.approx(30, abs=1)
+
+
+async def test_rejected() -> None:
+    """When the list is forbidden or the resource is unknown, it should fail within seconds and name the cause."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS)
+        began = now()
+        with pytest.raises(SyncError, match=r"403 Forbidden.*needs the RBAC verb `list`") as raised:
+            await (await begin(api))
+        assert raised.value.__cause__.status == 403
+        with pytest.raises(SyncError, match=r"404.*jobs\.v1\.batch"):
+            await wait_for(api, Resource("batch", "v1", "job"), "migrate", bool, namespace="shop", timeout=600)
+        assert now() - began < 10
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("client", ["connect", "own"])
+async def test_many(client, tmp_path, caplog) -> None:
+    """When 200 waits share a client through an outage, it should serve them and others, and log the outage once."""
+    registry = prometheus_client.CollectorRegistry()
+    async with serving_a_job() as (server, own), connect(server.kubeconfig(tmp_path / "config")) as connected:
+        api = own if client == "own" else connected
+        names = [server.create(JOBS, job(f"job-{number}"))["metadata"]["name"] for number in range(200)]
+        waits = [wait_for(api, JOBS, name, conditions.job_succeeded, namespace="shop", timeout=None) for name in names]
+        everything = asyncio.gather(*waits)
+        await server.wait_until(lambda: server.open_watches() == 200)
+        assert (len(server.lists()), len(server.watches())) == (200, 200)
+
+        async with InformerFactory(api, options=InformerOptions(registry=registry)) as factory:
+            factory.informer(PODS)
+            await factory.wait_for_sync(timeout=1)
+            for one in (registry, prometheus_client.REGISTRY):
+                assert "jobs" not in prometheus_client.generate_latest(one).decode()
+        async with asyncio.timeout(1):
+            response = await api.call_api(JOBS.path("shop", "migrate"), "GET", _preload_content=False)
+            assert b"migrate" in await response.read()
+
+        await server.stop()
+        await asyncio.sleep(0.5)
+        await server.start()
+        for name in names:
+            set_status(server, COMPLETE, name)
+        assert [one.name for one in await everything] == names
+    assert [record.levelname for record in caplog.records] == ["WARNING"] * 2, "the failure and the recovery"
+
+
+async def test_logs_of_others(caplog) -> None:
+    """When a wait has logged an outage, it should suppress neither an informer's records nor any at the level DEBUG."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS)
+        for level, expected in ((logging.WARNING, 1), (logging.WARNING, 0), (logging.DEBUG, 1)):
+            caplog.clear()
+            with caplog.at_level(level, "informer"), pytest.raises(SyncError):
+                await wait_for(api, JOBS, "migrate", bool, namespace="shop", timeout=60)
+            assert caplog.text.count("failure 1 in a row") == expected
+        caplog.clear()
+        async with InformerFactory(api) as factory:
+            factory.informer(JOBS)
+            await asyncio.sleep(0.5)
+        assert "failure 1 in a row" in caplog.text
+
+        caplog.clear()
+        logs._last_logged = {call: when - 60 for call, when in logs._last_logged.items()}
+        with pytest.raises(SyncError):
+            await wait_for(api, JOBS, "migrate", bool, namespace="shop", timeout=60)
+        assert "failure 1 in a row" in caplog.text, "a minute later"

@@ -1,0 +1,80 @@
+"""Waits under a Role without the verb `watch`."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+
+import pytest
+
+from informer import SyncError, WaitError, wait_for_deletion
+from informer.resources import JOBS
+from tests.waits.objects import COMPLETE, begin, job, now, serving_a_job, set_status
+
+
+@pytest.mark.parametrize("after", [1, pytest.param(3600, marks=pytest.mark.long)])
+async def test_steady_pace(after, caplog) -> None:
+    """When watching is forbidden, it should notice a success within five seconds, however long it has waited."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS, "watch")
+        server.create(JOBS, job("other"))
+        waiting = await begin(api, timeout=None)
+        for active in range(after // 100):  # the resource version advances, while this Job stays the same
+            set_status(server, {"active": active}, "other")
+            await asyncio.sleep(100)
+        set_status(server, COMPLETE)
+        completed = now()
+        await waiting
+        assert now() - completed <= 5.1
+        assert len(server.lists()) <= 3 + after / 5
+        assert len(server.watches()) <= 1 + after / 300
+    assert caplog.records == []
+
+
+async def test_each_state_once() -> None:
+    """When a list shows no change, it should not call the condition again."""
+    calls = itertools.count()
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS, "watch")
+        waiting = await begin(api, lambda _: next(calls) == 1)
+        await asyncio.sleep(60)
+        assert not waiting.done()
+        set_status(server, COMPLETE)
+        await waiting
+
+
+async def test_success_between_two_lists() -> None:
+    """When the Job completes after the last periodic list, it should succeed at the timeout."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS, "watch")
+        waiting = await begin(api, timeout=3)
+        set_status(server, COMPLETE)
+        await waiting
+
+
+async def test_creation_and_deletion() -> None:
+    """When an object is created or deleted, it should see that in the next list."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS, "watch")
+        deletion = asyncio.create_task(wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=None))
+        old = await begin(api, timeout=None)
+        new = await begin(api, name="later", wait_for_creation=True, timeout=None)
+        server.delete(JOBS, "migrate", namespace="shop")
+        server.create(JOBS, job("later", COMPLETE))
+        await asyncio.gather(deletion, new)
+        with pytest.raises(WaitError, match="final state is unknown"):
+            await old
+
+
+async def test_permissions_change() -> None:
+    """When all permissions are revoked it should not report a plain timeout, and when they return it should watch."""
+    async with serving_a_job() as (server, api):
+        server.forbid(JOBS, "watch")
+        short, long = await begin(api, timeout=60), await begin(api, timeout=None)
+        server.forbid(JOBS)
+        with pytest.raises(SyncError, match="403"):
+            await short
+        server.allow(JOBS)
+        await server.wait_until(lambda: server.open_watches() == 1, timeout=120)
+        set_status(server, COMPLETE)
+        await long

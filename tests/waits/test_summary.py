@@ -1,0 +1,75 @@
+"""The message of a timeout says what the object is waiting for."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from informer import KubeObject, conditions
+from informer.resources import PODS, SECRETS
+from informer.waits.summary import summarize
+from tests.waits.objects import condition
+
+
+def summary(resource=PODS, **parts):
+    metadata = {"name": "web", "namespace": "shop", "generation": 2, **parts.pop("metadata", {})}
+    return summarize(KubeObject.parse(json.dumps({"metadata": metadata, **parts}).encode()), resource)
+
+
+def container(**state):
+    return [{"name": "main", "state": state}]
+
+
+@pytest.mark.parametrize(
+    ("parts", "expected"),
+    [
+        ({}, "it has no status"),
+        ({"spec": {"paused": True, "replicas": 3}}, "it is paused (spec.paused); spec.replicas=3"),
+        ({"spec": {"suspend": True}}, "it is suspended (spec.suspend)"),
+        ({"status": {"observedGeneration": 1}}, "its controller has not observed generation 2 yet"),
+        ({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}, "it is terminating"),
+        (
+            {"status": {"containerStatuses": container(waiting={"reason": "ImagePullBackOff", "message": "web:9"})}},
+            "container main is waiting (ImagePullBackOff: web:9)",
+        ),
+        (
+            {"status": {"initContainerStatuses": container(terminated={"exitCode": 137, "message": "its log"})}},
+            "container main exited with 137",
+        ),
+        (
+            {"status": {"phase": "Pending", "conditions": [condition("PodScheduled", "False", message="no\nnode")]}},
+            r"its phase is Pending; PodScheduled=False (no\nnode)",
+        ),
+        ({"status": {"conditions": [condition("Ready", observedGeneration=1)]}}, "Ready=True for an older generation"),
+        (
+            {"spec": {"template": {}, "selector": {"matchLabels": {"app": "a; b"}}}, "status": {"active": 1}},
+            "active=1; for the state of its pods, run `kubectl describe pods -n shop -l 'app=a; b'`",
+        ),
+    ],
+)
+def test_summary(parts, expected) -> None:
+    """When an object is held up, it should name the cause in one line."""
+    assert summary(**parts) == expected
+
+
+def test_sensitive() -> None:
+    """When the resource is sensitive, it should quote nothing from the status."""
+    assert "hunter2" not in summary(SECRETS, status={"phase": "hunter2"})
+
+
+FIELDS = "conditions type status phase state waiting terminated exitCode containerStatuses observedGeneration selector"
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers(0, 3) | st.sampled_from(["", "True", "Ready", "a\nb"]),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.sampled_from(FIELDS.split()), inner, max_size=3),
+    max_leaves=8,
+)
+
+
+@given(JSON, JSON)
+def test_any_shape(spec, status) -> None:
+    """When a custom resource has a status of any shape, neither the summary nor `has_condition` should fail."""
+    assert summary(spec=spec, status=status).isprintable()
+    assert conditions.has_condition("Ready")({"spec": spec, "status": status}) in {True, False}

@@ -1,0 +1,256 @@
+"""How a wait ends: with the object, or with one of three failures."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from dataclasses import dataclass
+from datetime import timedelta
+
+import pytest
+from kubernetes_asyncio.client import BatchV1Api, V1Job
+
+from informer import QuarantinedError, WaitError, conditions, wait_for, wait_for_deletion
+from informer.resources import JOBS, NODES
+from tests.waits.objects import COMPLETE, FAILED, begin, job, now, serving_a_job, set_status
+
+
+@dataclass
+class Progress:
+    active: int = 0
+
+
+@dataclass
+class Run:
+    status: Progress
+
+
+async def test_success() -> None:
+    """When the Job completes, it should return that state, at the cost of one list and one watch of that Job."""
+    async with serving_a_job() as (server, api):
+        server.create(JOBS, job("other", FAILED))
+        waiting = await begin(BatchV1Api(api))
+        assert not waiting.done()
+        set_status(server, COMPLETE)
+        assert (await waiting)["status"]["conditions"] == COMPLETE["conditions"]
+        assert [(one.verb, one.query["fieldSelector"]) for one in server.requests] == [
+            ("list", "metadata.name=migrate"),
+            ("watch", "metadata.name=migrate"),
+        ]
+        await server.wait_until(lambda: not server.open_watches())
+
+
+async def test_failure() -> None:
+    """When the Job fails, it should raise at once, with the reason and the state, in an error that can be pickled."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api)
+        set_status(server, FAILED)
+        with pytest.raises(WaitError, match=r"Job shop/migrate has failed .*too many retries") as raised:
+            await waiting
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert (copy.reason, copy.object.name, str(copy)) == ("BackoffLimitExceeded", "migrate", str(raised.value))
+
+
+@pytest.mark.parametrize("seconds", [None, 600, 0])
+async def test_missing(seconds) -> None:
+    """When the object does not exist, it should say so at once."""
+    async with serving_a_job() as (_, api):
+        with pytest.raises(WaitError, match="wait_for_creation=True") as raised:
+            await wait_for(api, JOBS, "typo", conditions.job_succeeded, namespace="shop", timeout=seconds)
+    assert (raised.value.reason, raised.value.object) == ("NotFound", None)
+
+
+async def test_creation() -> None:
+    """When the caller waits for the creation, it should not call the condition until the object exists."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, lambda obj: obj.name, "later", wait_for_creation=True, recheck_period=0.1)
+        never = await begin(api, name="never", wait_for_creation=True)
+        server.create(JOBS, job("later"))
+        assert (await waiting).name == "later"
+        with pytest.raises(TimeoutError, match="after 600 s: it does not exist"):
+            await never
+
+
+@pytest.mark.parametrize("missed", [False, True], ids=["watched", "missed"])
+@pytest.mark.parametrize("recreated", [False, True], ids=["deleted", "recreated"])
+async def test_deleted(missed, recreated) -> None:
+    """When the Job is deleted, it should raise, even if a successful Job takes its name and the watch misses that."""
+    async with serving_a_job() as (server, api):
+        uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
+        waiting = await begin(api, wait_for_creation=True)
+        if missed:
+            server.expire_watches()
+        server.delete(JOBS, "migrate", namespace="shop")
+        if recreated:
+            server.create(JOBS, job(status=COMPLETE))
+        with pytest.raises(WaitError, match="was deleted") as raised:
+            await waiting
+    assert (raised.value.reason, raised.value.object.uid) == ("Deleted", uid)
+    assert ("final state is unknown" in str(raised.value)) == missed
+
+
+async def test_recreated_before_the_last_list() -> None:
+    """When only the list at the timeout shows that the Job was replaced, it should not take the new Job for the old."""
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, timeout=30)
+        with server.drop_events():
+            server.delete(JOBS, "migrate", namespace="shop")
+            server.create(JOBS, job(status=COMPLETE))
+        with pytest.raises(WaitError, match="deleted and created again"):
+            await waiting
+
+
+async def test_state_before_a_deletion() -> None:
+    """When a Job completes and is deleted while a slow condition runs, it should still see the success."""
+
+    async def slowly(obj):
+        await asyncio.sleep(10)
+        return conditions.job_succeeded(obj)
+
+    async with serving_a_job() as (server, api):
+        waiting = await begin(api, slowly)
+        set_status(server, COMPLETE)
+        server.delete(JOBS, "migrate", namespace="shop")
+        assert (await waiting).name == "migrate"
+
+
+async def test_final_state() -> None:
+    """When only the state in the deletion event meets the condition, it should succeed."""
+    async with serving_a_job() as (server, api):
+        version = server.resource_version
+        waiting = await begin(api, lambda obj: obj.resource_version != version)
+        server.delete(JOBS, "migrate", namespace="shop")
+        assert (await waiting).name == "migrate"
+
+
+@pytest.mark.parametrize("seconds", [0, -3])
+async def test_look_once(seconds) -> None:
+    """When the timeout is not positive, it should list once and not watch."""
+    async with serving_a_job() as (server, api):
+        with pytest.raises(TimeoutError, match="after 0 s: active=1"):
+            await wait_for(api, JOBS, "migrate", conditions.job_succeeded, namespace="shop", timeout=seconds)
+        set_status(server, COMPLETE)
+        assert await wait_for(api, JOBS, "migrate", conditions.job_succeeded, namespace="shop", timeout=seconds)
+        assert [one.verb for one in server.requests] == ["list", "list"]
+
+
+async def test_recheck() -> None:
+    """When a condition depends on something else, it should be called periodically, and may end the wait."""
+    calls = []
+
+    def cancelled(_):
+        calls.append(now())
+        if len(calls) == 4:
+            raise WaitError("the run was cancelled", "Cancelled")
+
+    async with serving_a_job() as (server, api):
+        with pytest.raises(WaitError, match="cancelled") as raised:
+            await (await begin(api, cancelled, recheck_period=7))
+        assert len(server.requests) == 2
+    assert calls[-1] - calls[0] == pytest.approx(21, abs=0.1)
+    assert raised.value.object.name == "migrate"
+
+
+@pytest.mark.parametrize("error", [TimeoutError("mine"), KeyError("status")], ids=repr)
+async def test_exception_of_the_condition(error) -> None:
+    """When the condition raises, it should raise that very exception."""
+
+    def broken(_):
+        raise error
+
+    async with serving_a_job() as (_, api):
+        with pytest.raises(type(error)) as raised:
+            await (await begin(api, broken))
+    assert raised.value is error
+
+
+async def test_models() -> None:
+    """When a model is given, the condition and the caller should get instances, and an unfit object should raise."""
+    async with serving_a_job() as (server, api):
+        theirs = await begin(api, model=V1Job)
+        ours = await begin(api, lambda run: run.status.active == 2, model=Run)
+        unfit = await begin(api, lambda _: False, model=Run)
+        set_status(server, {**COMPLETE, "active": 2})
+        assert (await theirs).status.conditions[0].type == "Complete"
+        assert await ours == Run(Progress(2))
+        set_status(server, {"active": "many"})
+        with pytest.raises(QuarantinedError, match=r"status\.active"):
+            await unfit
+        for seconds in (0, 600):
+            with pytest.raises(QuarantinedError, match=r"status\.active"):
+                await wait_for(api, JOBS, "migrate", bool, model=Run, namespace="shop", timeout=seconds)
+
+
+async def test_cancelled() -> None:
+    """When the caller is cancelled, it should leave no watch and no task."""
+    async with serving_a_job() as (server, api):
+        before = asyncio.all_tasks()
+        waiting = await begin(api, timeout=None)
+        waiting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await waiting
+        await server.wait_until(lambda: not server.open_connections)
+        await asyncio.sleep(1)
+        assert asyncio.all_tasks() == before
+
+
+@pytest.mark.parametrize(
+    ("wrong", "error", "text"),
+    [
+        ({"name": "shop/migrate"}, ValueError, "pass the name alone"),
+        ({"name": ""}, ValueError, "not the name"),
+        ({"name": "migrate\n"}, ValueError, "not the name"),
+        ({"name": {"metadata": {}}}, TypeError, "name as a string"),
+        ({"namespace": ""}, ValueError, "is namespaced"),
+        ({"namespace": "Shop"}, ValueError, "no name of one namespace"),
+        ({"resource": NODES}, ValueError, "cluster-scoped"),
+        ({"resource": "jobs"}, TypeError, "a Resource is needed"),
+        ({"timeout": timedelta(seconds=3)}, TypeError, "number of seconds"),
+        ({"timeout": float("nan")}, ValueError, "NaN"),
+        ({"recheck_period": 0}, ValueError, "must be positive"),
+        ({"condition": None}, TypeError, "must be a function"),
+        ({"condition": "Complete"}, TypeError, "must be a function"),
+        ({"condition": conditions.has_condition}, TypeError, "returns the condition"),
+        ({"condition": lambda _: conditions.has_condition("Complete")}, TypeError, "returned a function"),
+        ({"condition": conditions.rolled_out}, TypeError, "not a 'Job'"),
+        ({"model": Run}, TypeError, "write a condition for your own class"),
+    ],
+    ids=lambda value: next(iter(value)) if isinstance(value, dict) else "",
+)
+async def test_mistakes(wrong, error, text) -> None:
+    """When an argument is wrong, it should say so at once instead of waiting or succeeding."""
+    given = {"resource": JOBS, "name": "migrate", "condition": conditions.job_succeeded}
+    given |= {"namespace": "shop", "timeout": 600, **wrong}
+    async with serving_a_job() as (_, api):
+        with pytest.raises(error, match=text):
+            await wait_for(api, given.pop("resource"), given.pop("name"), given.pop("condition"), **given)
+
+
+async def test_deletion() -> None:
+    """When an object has a finalizer, it should wait until the object is gone, and name the finalizer at a timeout."""
+    async with serving_a_job(finalizers=["example.test/hold"]) as (server, api):
+        with pytest.raises(TimeoutError, match="still exists after 3 s: nobody has deleted it"):
+            await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=3)
+        waiting = asyncio.create_task(wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=None))
+        server.delete(JOBS, "migrate", namespace="shop")
+        with pytest.raises(TimeoutError, match=r"waits for the finalizers example\.test/hold"):
+            await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=30)
+        assert not waiting.done()
+        server.patch(JOBS, "migrate", {"metadata": {"finalizers": None}}, namespace="shop")
+        await waiting
+        await wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=0)
+
+
+async def test_deletion_of_a_replaced_object() -> None:
+    """When another object has taken the name, before or during the wait, it should return."""
+    async with serving_a_job() as (server, api):
+        uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
+        waiting = asyncio.create_task(wait_for_deletion(api, JOBS, "migrate", namespace="shop", timeout=30))
+        await asyncio.sleep(1)
+        with server.drop_events():
+            server.delete(JOBS, "migrate", namespace="shop")
+            server.create(JOBS, job())
+        await waiting
+        await wait_for_deletion(api, JOBS, "migrate", namespace="shop", uid=uid, timeout=None)
+        with pytest.raises(TypeError, match="uid must be a string"):
+            await wait_for_deletion(api, JOBS, "migrate", namespace="shop", uid=7, timeout=None)
