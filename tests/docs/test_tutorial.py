@@ -79,7 +79,8 @@ def names(server: FakeApiServer) -> list[str]:
 async def test_log(caplog: pytest.LogCaptureFixture) -> None:
     """When it starts, it should log what the page shows."""
     logged = [f"{one.levelname} {one.name}: {one.getMessage()}" for one in caplog.get_records("setup")]
-    assert logged == blocks("tutorial", "text")[0].splitlines()
+    (shown,) = blocks("tutorial", "text")[0].splitlines()
+    assert [re.sub(r"(kubectl patch) .*", r"\1 …", line) for line in logged] == [shown]
 
 
 async def test_deleted_config_map_comes_back(running: FakeApiServer) -> None:

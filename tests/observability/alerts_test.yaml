@@ -160,6 +160,15 @@ tests:
       - expr: count(ALERTS{alertname="EvictionBlockedTooLong"})
         eval_time: 98m
         exp_samples: []
+  - name: a block of more than an hour alerts, even if it has ended by then
+    interval: 1m
+    input_series:
+      - {series: 'eviction_oldest_block_seconds{job="60 minutes"}', values: "0+60x60 0x20"}
+      - {series: 'eviction_oldest_block_seconds{job="61 minutes"}', values: "0+60x61 0x20"}
+    promql_expr_test:
+      - expr: count(count_over_time(ALERTS{alertstate="firing"}[80m])) by (job)
+        eval_time: 80m
+        exp_samples: [{labels: '{job="61 minutes"}', value: 1}]
   - name: an informer without a name, namespace or selector has no `informer` label
     interval: 1m
     input_series:
