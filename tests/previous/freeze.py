@@ -1,0 +1,25 @@
+"""Write down the names and members of the API reference, so that tests/released/test_reference.py keeps them working."""
+
+from __future__ import annotations
+
+import sys
+
+from informer import __version__, resources
+from tests.docs.pages import ROOT
+from tests.docs.test_pages import reference
+
+
+def main() -> None:
+    file = ROOT / "tests/released" / f"reference-{__version__}.txt"
+    if file.exists():
+        sys.exit(f"{__version__} is already frozen in {file}; set the new version in informer/__init__.py first")
+    lines = [
+        " ".join([name, *sorted(offered if isinstance(value, type) else ())]) for name, value, offered in reference()
+    ]
+    lines += [f"informer.resources.{name}" for name in resources.__all__]
+    file.write_text("\n".join(sorted(lines)) + "\n")
+    print(f"wrote {len(lines)} names to {file}")
+
+
+if __name__ == "__main__":
+    main()
