@@ -1,0 +1,23 @@
+"""A small CustomResourceDefinition, for tests that install one."""
+
+from __future__ import annotations
+
+from informer import Resource
+
+GADGETS = Resource("gadgets.test", "v1", "gadgets", kind="Gadget")
+
+
+def crd(*, group="gadgets.test", kind="Gadget", scope="Namespaced", versions=None, subresources=("status",)):
+    """Return the CRD of `GADGETS`. `versions` says whether each version is served, and the first one is stored."""
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    common = {"schema": schema, "subresources": {name: {} for name in subresources}}
+    listed = [
+        {"name": name, "served": served, "storage": index == 0, **common}
+        for index, (name, served) in enumerate((versions or {"v1": True}).items())
+    ]
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"gadgets.{group}"},
+        "spec": {"group": group, "scope": scope, "names": {"plural": "gadgets", "kind": kind}, "versions": listed},
+    }

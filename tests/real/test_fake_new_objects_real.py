@@ -1,0 +1,92 @@
+"""What the fake server adds to new objects, compared with a real server: their status, and the resource of a CRD."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import uuid
+
+import pytest
+
+from informer import Resource, resources
+from informer.client.discovery import Discovery
+from informer.testing import FakeApiServer
+from tests.crds import crd
+from tests.real.clusters import CRDS
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client]
+
+POD = {"containers": [{"name": "c", "image": "i"}]}
+TEMPLATE = {"metadata": {"labels": {"a": "b"}}, "spec": POD}
+WORKLOAD = {"selector": {"matchLabels": {"a": "b"}}, "template": TEMPLATE}
+JOB = {"template": {"spec": POD | {"restartPolicy": "Never"}}}
+VOLUME = {"accessModes": ["ReadWriteOnce"]}
+SPECS = [
+    (resources.PODS, POD | {"schedulingGates": [{"name": "gate"}]}),
+    (resources.JOBS, JOB),
+    (resources.CRON_JOBS, {"schedule": "* * * * *", "jobTemplate": {"spec": JOB}}),
+    (resources.DEPLOYMENTS, WORKLOAD),
+    (resources.STATEFUL_SETS, WORKLOAD),
+    (resources.DAEMON_SETS, WORKLOAD),
+    (resources.REPLICA_SETS, WORKLOAD),
+    (resources.REPLICATION_CONTROLLERS, {"template": TEMPLATE}),
+    (resources.NAMESPACES, {}),
+    (resources.NODES, {}),
+    (resources.SERVICES, {"ports": [{"port": 1}]}),
+    (resources.INGRESSES, {"defaultBackend": {"service": {"name": "a", "port": {"number": 1}}}}),
+    (resources.RESOURCE_QUOTAS, {}),
+    (resources.POD_DISRUPTION_BUDGETS, {}),
+    (resources.PERSISTENT_VOLUME_CLAIMS, VOLUME | {"resources": {"requests": {"storage": "1"}}}),
+    (resources.PERSISTENT_VOLUMES, VOLUME | {"capacity": {"storage": "1"}, "hostPath": {"path": "/x"}}),
+]
+
+
+def generated_pod(choose):
+    def container(name):
+        requests, limits = {}, {}
+        for resource in ("cpu", "memory", "ephemeral-storage"):
+            request, limit = choose(amounts)
+            requests |= {resource: request} if request else {}
+            limits |= {resource: limit} if limit else {}
+        return {"name": name, "image": "i", "resources": {"requests": requests, "limits": limits}}
+
+    equal, none = [("", "1"), ("1000m", "1"), ("2", "2")], [("", ""), ("0", ""), ("0", "0")]
+    amounts = choose([equal, none, equal * 3 + none + [("1", "2"), ("1", ""), ("0", "1")]])
+    return {"containers": [container("a")], "initContainers": [container(name) for name in choose(["", "b", "bc"])]}
+
+
+def without_times(value):
+    return json.loads(re.sub(r"\d{4}-\d\d-\d\dT[\d:]{8}Z", "time", json.dumps(value)))
+
+
+async def test_the_initial_status(core):
+    """When an object is created, it should have the status that a real server gives it."""
+    namespace, choose = await core.namespace(), random.Random(0).choice
+    await core.shell(f"until kubectl get -n {namespace} serviceaccount default; do sleep 0.2; done")
+    server, classes = FakeApiServer({resource for resource, _ in SPECS}, initial_status=True), set()
+    for index, (resource, spec) in enumerate(SPECS + [(resources.PODS, generated_pod(choose)) for _ in range(60)]):
+        body = {"metadata": {"name": f"{namespace}-{index}"}, "spec": spec}
+        real = await core.request(
+            "POST", resource.path(namespace if resource.namespaced else None) + "?dryRun=All", body
+        )
+        assert without_times(server.create(resource, body)["status"]) == without_times(real["status"]), spec
+        classes.add(real["status"].get("qosClass"))
+    assert classes == {None, "BestEffort", "Burstable", "Guaranteed"}
+
+
+@pytest.mark.parametrize("options", [{}, {"scope": "Cluster", "subresources": ()}])
+async def test_an_installed_crd(core, options):
+    """When a CRD is created, its conditions and its entry in discovery should be those of a real server."""
+    group = f"g{uuid.uuid4().hex[:10]}.kube-informer.test"
+    definition = crd(group=group, versions={"v1": True, "v2": False}, **options)
+    resource = Resource(group, "v1", "gadgets", kind="Gadget", namespaced=not options)
+    await core.install(definition, resource)
+    await core.discovered(resource)
+    async with FakeApiServer([CRDS], install_crds=True) as server, server.api_client() as api:
+        server.create(CRDS, definition)
+        for version in ("v1", "v2"):
+            assert await Discovery(api).kinds(group, version) == await Discovery(core.client).kinds(group, version)
+    name = definition["metadata"]["name"]
+    real, fake = await core.get(CRDS, name), server.get(CRDS, name)
+    assert without_times(fake["status"]["conditions"]) == without_times(real["status"]["conditions"])
