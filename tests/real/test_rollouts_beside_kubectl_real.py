@@ -1,0 +1,188 @@
+"""kubectl is the judge of `rolled_out`, on generated histories of Deployments, StatefulSets and DaemonSets.
+
+Racing two waiters would compare their speed. So the real controllers play each history while an informer records every
+state. A fake server then shows each distinct state to `kubectl rollout status`, and the two verdicts are compared.
+
+INFORMER_ROLLOUT_HISTORIES says how many histories of each kind are generated (3), and INFORMER_ROLLOUT_SEED from which
+seed on (0). The seed is part of each workload's name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import re
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from informer import InformerFactory, Resource, WaitError
+from informer.conditions import rolled_out
+from informer.resources import DAEMON_SETS, DEPLOYMENTS, PODS, STATEFUL_SETS
+from informer.testing import FakeApiServer
+from tests.processes import finished
+from tests.real.clusters import GIVE_UP_SECONDS
+from tests.real.waiting import Stage, staged
+
+pytestmark = [pytest.mark.real, pytest.mark.usefixtures("realapi_cluster")]
+
+KINDS = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS]
+FIRST_SEED = int(os.environ.get("INFORMER_ROLLOUT_SEED", "0"))
+SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("INFORMER_ROLLOUT_HISTORIES", "3")))
+HISTORIES_AT_ONCE = 9
+STATES_PER_KUBECTL = 50
+
+
+def first_spec(resource: Resource, rng: random.Random) -> dict:
+    spec = {"minReadySeconds": rng.choice([0, 0, 1])}
+    surges = [{"maxSurge": 1, "maxUnavailable": 0}, {"maxSurge": 0, "maxUnavailable": 1}]
+    rolling = {"rollingUpdate": rng.choice(surges)}
+    if resource is DAEMON_SETS:
+        return spec | {"updateStrategy": rolling}
+    spec["replicas"] = rng.randint(1, 3)
+    if resource is DEPLOYMENTS:
+        return spec | {"strategy": rng.choice([rolling, rolling, {"type": "Recreate"}])}
+    # A strategy that has only a type gets no default partition, and kubectl then compares the revisions.
+    strategy = rng.choice([{}, {"type": "RollingUpdate"}, {"rollingUpdate": {"partition": 1}}])
+    return spec | {"updateStrategy": strategy, "podManagementPolicy": rng.choice(["OrderedReady", "Parallel"])}
+
+
+async def play(stage: Stage, resource: Resource, seed: int) -> None:
+    """Update, break, scale and roll back a workload in a random order, and then repair it."""
+    name = f"{resource.kind.lower()}-{seed}"
+    rng = random.Random(name)
+    is_deployment = resource is DEPLOYMENTS
+
+    async def settle(seconds: float) -> bool:
+        with suppress(TimeoutError, WaitError):
+            return bool(await stage.wait(resource, name, rolled_out, timeout=seconds))
+        return False
+
+    await stage.workload(resource, name, **first_spec(resource, rng))
+    await stage.wait(resource, name, rolled_out)
+    steps = ["update", "break", "scale", "undo", rng.choice(["update", "scale", "undo"])]
+    rng.shuffle(steps)
+    for number, step in enumerate(steps):
+        if step == "update":
+            await stage.update(resource, name, f"v{number}", ready_after=rng.choice([0, 0.3]))
+        elif step == "break":
+            deadline = {"progressDeadlineSeconds": 2} if is_deployment else {}
+            await stage.update(resource, name, f"v{number}", ready_after="never", **deadline)
+        elif step == "scale" and resource is DAEMON_SETS:
+            selector = {"kubernetes.io/hostname": rng.choice([None, f"{stage.namespace}-0", "nowhere"])}
+            await stage.patch(resource, name, {"spec": {"template": {"spec": {"nodeSelector": selector}}}})
+        elif step == "scale":
+            await stage.patch(resource, name, {"spec": {"replicas": rng.randint(0, 4)}}, "scale")
+        else:  # This fails if there is no earlier revision yet.
+            await stage.cluster.shell(f"kubectl rollout undo {resource}/{name} -n {stage.namespace} || true")
+        await settle(rng.choice([0, 1, 4]))  # Whether this succeeds only varies the history.
+
+    repair = {"progressDeadlineSeconds": 600} if is_deployment else {}
+    if resource is STATEFUL_SETS:
+        repair = {"updateStrategy": {"rollingUpdate": {"partition": 0}}}
+    await stage.update(resource, name, "repaired", **repair)
+    async with asyncio.timeout(GIVE_UP_SECONDS):
+        while not await settle(2):
+            for pod in await stage.pods(f"app={name}"):  # A StatefulSet never replaces an unready pod: kubernetes#67250
+                if pod["metadata"]["annotations"]["realapi/ready-after"] == "never":
+                    await stage.cluster.delete(PODS, pod["metadata"]["name"], namespace=stage.namespace)
+        await (await stage.kubectl(f"rollout status {resource}/{name}")).ends(0, "")
+    await stage.delete(resource, name)
+
+
+def our_verdict(state: dict) -> str:
+    try:
+        return "success" if rolled_out(state) else "waits"
+    except WaitError:
+        return "error"
+
+
+def essence(state: dict) -> str:
+    """What distinguishes two states for a waiter, without their names, hashes and times."""
+    spec, status = state["spec"], state["status"]
+    counters = {key: value for key, value in status.items() if isinstance(value, int)}
+    current = counters.pop("observedGeneration", 0) == state["metadata"]["generation"]
+    reasons = [one["reason"] for one in status.get("conditions", ()) if one["type"] == "Progressing"]
+    promoted = status.get("currentRevision") == status.get("updateRevision")
+    settings = [spec.get(key) for key in ("replicas", "updateStrategy")]
+    return json.dumps([current, counters, reasons, promoted, settings, our_verdict(state)], sort_keys=True)
+
+
+async def kubectl_verdicts(resource: Resource, states: list[dict], directory: Path) -> list[str]:
+    names = [f"state-{number}" for number in range(len(states))]
+    async with FakeApiServer([resource]) as server:
+        for name, state in zip(names, states, strict=True):
+            metadata = {**state["metadata"], "name": name, "namespace": "default", "uid": name}
+            whole = {**state, "kind": resource.kind, "apiVersion": resource.api_version, "metadata": metadata}
+            server.put_raw(resource, name, json.dumps(whole).encode(), namespace="default")
+        process = await asyncio.create_subprocess_exec(
+            *["kubectl", "rollout", "status", "--watch=false", resource.plural, *names],
+            *[f"--kubeconfig={server.kubeconfig(directory / resource.plural)}", f"--cache-dir={directory}/cache"],
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        out, err = await finished(process, GIVE_UP_SECONDS)
+    failed = re.findall(r'"(state-\d+)" exceeded its progress deadline', err.decode())
+    lines = out.decode().splitlines()
+    assert len(lines) + len(failed) == len(names), (out, err)
+    others = ("waits" if line.lower().startswith("waiting") else "success" for line in lines)
+    return ["error" if name in failed else next(others) for name in names]
+
+
+def documented_difference(state: dict, ours: str, kubectl: str) -> str:
+    """Return the manual's reason for two different verdicts, or an empty string. Only waiting longer can have one."""
+    spec, status = state["spec"], state["status"]
+    if ours != "waits":
+        return ""
+    if kubectl == "error":
+        return "a leftover failure"
+    if status.get("replicas", 0) > spec.get("replicas", 0):
+        return "a scale-down"
+    if "podManagementPolicy" in spec and spec.get("minReadySeconds") and status["availableReplicas"] < spec["replicas"]:
+        return "minReadySeconds"
+    return ""
+
+
+@pytest.mark.one_client
+async def test_histories(core_kubeconfig: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a workload passes through any state, it should report success or failure only if kubectl does too."""
+    monkeypatch.setattr("informer.waits.observer.LOOK_SECONDS", GIVE_UP_SECONDS)
+    recorded = {resource: [] for resource in KINDS}
+    room = asyncio.Semaphore(HISTORIES_AT_ONCE)
+    async with staged(core_kubeconfig, nodes=2) as stage, InformerFactory(stage.cluster.client) as factory:
+        for resource, states in recorded.items():
+            informer = factory.informer(resource, namespace=stage.namespace)
+            informer.add_handler(on_add=states.append, on_update=lambda _, new, states=states: states.append(new))
+        await factory.wait_for_sync(timeout=GIVE_UP_SECONDS)
+
+        async def in_turn(resource: Resource, seed: int) -> None:
+            async with room:
+                await play(stage, resource, seed)
+
+        async with asyncio.TaskGroup() as group:
+            for seed in SEEDS:
+                for resource in KINDS:
+                    group.create_task(in_turn(resource, seed))
+
+    async def judge(resource: Resource) -> list[str]:
+        states = [*{essence(state): state for state in (one.to_dict() for one in recorded[resource])}.values()]
+        theirs = []
+        for start in range(0, len(states), STATES_PER_KUBECTL):
+            theirs += await kubectl_verdicts(resource, states[start : start + STATES_PER_KUBECTL], tmp_path)
+        tally, wrong = Counter(), []
+        for state, kubectl in zip(states, theirs, strict=True):
+            ours = our_verdict(state)
+            outcome = ours if ours == kubectl else documented_difference(state, ours, kubectl)
+            tally[outcome] += 1
+            if not outcome:
+                wrong.append(f"{state['metadata']['name']}: we say {ours}, kubectl {kubectl}: {essence(state)}")
+        print(f"{resource.kind}: {len(recorded[resource])} states, {len(states)} distinct: {dict(tally)}")
+        assert tally["success"]
+        assert tally["waits"]
+        return wrong
+
+    assert await asyncio.gather(*map(judge, KINDS)) == [[], [], []]
