@@ -11,10 +11,11 @@ import pytest
 
 from informer import ApiListerWatcher, InformerFactory, Resource, SharedInformer, checks
 from informer.client.http.api_client import server_of
-from informer.controller import LeaderElector, Manager
+from informer.controller import LeaderElector, Manager, TerminalError
 from informer.core import logs
 from informer.testing import FakeApiServer, faults, match
 from tests.clients import open_client
+from tests.controller.managing import managing
 from tests.support import PODS, WIDGETS
 
 LEASES = Resource.parse("leases.v1.coordination.k8s.io")
@@ -74,3 +75,39 @@ async def test_an_odd_address(caplog: pytest.LogCaptureFixture, arguments: tuple
         with logs.working_for("other"), logs.working_for(server_of(api)):
             logging.getLogger("informer.api").warning("%s" if arguments else "x", *arguments)
     assert caplog.messages == ["[http://127.0.0.1:1/a%20b] x"]
+
+
+@pytest.mark.parametrize("name", logs.LOGGERS)
+def test_escaping_keeps_the_template(caplog: pytest.LogCaptureFixture, name: str) -> None:
+    """When an argument has a line break, it should be escaped, and the template and other arguments should stay."""
+    template = "100%% of %s and %r failed %d times in %.1f s: %s (%s)"
+    logging.getLogger(name).error(template, "a\nb", "c\nd", 3, 0.25, ValueError("\x1b[2J%s"), WIDGETS)
+    (record,) = caplog.records
+    assert (record.msg, record.args) == (template, ("a\\nb", "c\nd", 3, 0.25, "\\u001b[2J%s", WIDGETS))
+    assert record.getMessage().isprintable()
+
+
+class TwoLines:
+    def __repr__(self) -> str:
+        return "a\nb"
+
+
+@pytest.mark.parametrize("call", [("a\nb",), ("a\n%s", "b"), ("%r", TwoLines()), ("%(text)s", {"text": "a\nb"})])
+def test_escaping_without_a_template(caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]) -> None:
+    """When no `%s` argument is the cause of a line break, the message should be escaped as a whole."""
+    logging.getLogger("informer.api").error(*call)
+    assert caplog.messages == ["a\\nb"]
+
+
+async def test_a_reconcile_error_with_a_line_break(caplog: pytest.LogCaptureFixture) -> None:
+    """When a reconcile raises an error of two lines, its record should have the template of any other failure."""
+
+    async def give_up(_obj: object, _context: object) -> None:
+        raise TerminalError("one\ntwo")
+
+    async with FakeApiServer([WIDGETS]) as server, managing(server.api_client()) as manager:
+        server.create(WIDGETS, {"metadata": {"name": "a"}})
+        manager.controller(manager.factory.informer(WIDGETS), give_up)
+        await asyncio.sleep(1)
+    (record,) = [record for record in caplog.records if record.levelno == logging.ERROR]
+    assert (record.msg, record.args[2]) == ("controller %s: %s failed: %s (%s)", "TerminalError: one\\ntwo")
