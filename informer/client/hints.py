@@ -107,7 +107,7 @@ def _for_missing_plural(resource: Resource, kinds: Sequence[Kind]) -> _Hint:
     if meant := next(iter(named), None) or similar_plural(resource.plural, {kind.plural for kind in kinds}):
         served = _join(kind.full_name for kind in kinds if kind.plural == meant)
         text = f"the server has no {resource.plural!r}, but it serves {served}: check the plural"
-        return _Hint(text, blames_resource=True)
+        return _Hint(text, blames_resource=True) if named else _for_similar_name(resource, text)
     served = _join(kind.plural for kind in kinds)
     if not _may_be_custom(resource):
         text = f"check the plural and the group, because the {resource.group or 'core'} group has only {served}"
@@ -121,10 +121,17 @@ def _for_missing_group(resource: Resource, groups: Sequence[str]) -> _Hint | Non
     text = f"the server has no API group {resource.group}"
     # Unrelated groups often share a long suffix such as `.k8s.io`, so only a near match is worth mentioning.
     if similar := difflib.get_close_matches(resource.group, groups, n=1, cutoff=0.9):
-        return _Hint(f"{text}, but it has {excerpt(similar[0])}: check the group", blames_resource=True)
+        return _for_similar_name(resource, f"{text}, but it has {excerpt(similar[0])}: check the group")
     if not _may_be_custom(resource):
         return _Hint(f"{text}; write the group in full, as in the objects' apiVersion", blames_resource=True)
     return _Hint(f"its CRD is not installed: {text}")
+
+
+def _for_similar_name(resource: Resource, text: str) -> _Hint:
+    """Add the other explanation to a suspected typo: `tcproutes` resembles `httproutes`, but is a kind of its own."""
+    if not _may_be_custom(resource):
+        return _Hint(text, blames_resource=True)
+    return _Hint(f"{text}. If that is correct, its CRD is not installed or its API is not enabled")
 
 
 def _may_be_custom(resource: Resource) -> bool:
