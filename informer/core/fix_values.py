@@ -21,6 +21,9 @@ from informer.core.problems import FORMATS, JsonType, Problem
 # Encloses the parts of a patch that the shell must expand. It cannot occur in JSON.
 MARK = "\0"
 
+# The `expected` of `--check required:FIELD`, if the field is known to be a string.
+A_STRING_VALUE = "a value of type string"
+
 # A custom check may give no `expected_types`. These patterns recognise a type in its `expected`, such as `int | null`
 # or `a number up to 9`.
 _TYPE = r"(?:an? )?(?:array|bool|boolean|float|int|integer|list|null|number|object)"
@@ -39,6 +42,7 @@ _MESSAGE_LENGTH = 160
 # Escapes quotes and backslashes. YAML would turn a line break into a space, so a control character or a second line
 # gets an invalid escape, which makes kubectl reject the patch.
 _ESCAPE = r"s/[\"]/\\&/g;s/[[:cntrl:]]/\\?/;2s/^/\\?/"
+_QUOTE = f'{_ESCAPE};s/.*/"&"/'
 _JSON: Mapping[JsonType, str] = {
     "string": r'"([^\"]|\\.)*"',
     "integer": r"0|-?[1-9][0-9]*",
@@ -47,6 +51,14 @@ _JSON: Mapping[JsonType, str] = {
     "array": r"\[.*]",
     "object": r"\{.*}",
 }
+# The numbers that the API server returns as they were typed: integers that fit into 64 bits, and decimals that Go
+# prints unchanged. Go drops trailing zeros, and uses an exponent below 0.000001.
+_LOSSLESS_NUMBER = (
+    r"0|-?([1-9][0-9]{0,17}|[1-8][0-9]{18}|9[01][0-9]{17})"
+    r"|-?([1-9][0-9]*\.[0-9]*[1-9]|0\.0{0,5}([1-9][0-9]*)?[1-9])"
+)
+# A decimal with more than 15 significant digits, which a float may round.
+_LONG_DECIMAL = r"^-?(0\.0*[1-9][0-9]{15,}|[1-9][0-9.]{16,})$"
 # Reduces exactly one JSON value to `0`: first every scalar, then the lists and objects from the inside out. These are
 # separate scripts because BSD sed does not end a label at a semicolon.
 _REDUCE = (
@@ -78,6 +90,10 @@ def for_scripts(problem: Problem, variable: str) -> NewValue:
     message = _message(problem)
     if _is_string_only(problem) and problem.expected in FORMATS:
         return NewValue(f'"{_expansion(variable, message)}"')
+    if _is_string_only(problem) and problem.expected == A_STRING_VALUE:
+        # The type may be unknown on another cluster, where a script must write `VALUE='"5"'`. Accept that here too.
+        script = f"${{/^{_JSON['string']}$/q;}};{_QUOTE}"
+        return NewValue(_pipeline(variable, script), f"${{{variable}:?{message}}}")
     if _is_string_only(problem):
         return NewValue(f'"{_pipeline(variable, _ESCAPE)}"', f"${{{variable}:?{message}}}")
     if may_be_string_or_other(problem):
@@ -124,11 +140,15 @@ def _json_or_string(variable: str, problem: Problem) -> str:
     """Return a pipeline that passes on JSON of an expected type, and quotes any other input as a string."""
     types = problem.expected_types or tuple(_JSON)
     keep = f"${{/^(null|{'|'.join(_JSON[name] for name in types)})$/q;}}"
-    quote = f'{_ESCAPE};s/.*/"&"/'
+    if set(problem.expected_types) == set(_JSON):
+        # Any type would do, so `1.30` may well be a version. Keep a number only if nothing of it would be lost.
+        others = "|".join(_JSON[name] for name in types if name not in {"integer", "number"})
+        # Of the values with a dot, long decimals fall through and are quoted.
+        keep = f"${{/^(null|{others}|{_LOSSLESS_NUMBER})$/{{/\\./!q;/{_LONG_DECIMAL}/!q;}};}}"
     if "array" in types or "object" in types:
         # Their patterns only look at the outer brackets, so they also match `[1],"other":[2]`.
-        return _pipeline(variable, "h", *_REDUCE, f"/^0$/{{g;{keep};}};g;{quote}")
-    return _pipeline(variable, f"{keep};{quote}")
+        return _pipeline(variable, "h", *_REDUCE, f"/^0$/{{g;{keep};}};g;{_QUOTE}")
+    return _pipeline(variable, f"{keep};{_QUOTE}")
 
 
 def _message(problem: Problem) -> str:

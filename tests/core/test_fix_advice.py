@@ -103,3 +103,32 @@ def test_only_one_json_value_passes(shell: Shell) -> None:
                 json.loads(patch)
         else:
             assert json.loads(patch) == {"spec": {"a": value}}, text
+
+
+def stored_for(shell: Shell, path: str, typed: str) -> object:
+    """Return the value that the script's command for a missing field sends."""
+    parent: Any = {}
+    for name in reversed(path.split(".")[:-1]):
+        parent = {name: parent}
+    missing = CheckOption.of("required", path).check(KubeObject(json.dumps(parent).encode(), "x"))
+    (command,) = entry(*missing).fix_commands()
+    (value,) = new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0])
+    return value
+
+
+def test_a_number_for_a_field_of_unknown_type(shell: Shell) -> None:
+    """When a number would not come back as it was typed, it should be sent as a string, and otherwise as JSON."""
+    for typed in ["1.30", "1.0", "0.0", "1e3", "-0", "9" * 19, "0.0000001", "1.0000000000000001", "0." + "1" * 18]:
+        assert stored_for(shell, "spec.version", typed) == typed
+    for typed in ["5", "0", "-1.3", "0.000001", "1766769344000000000", "1.23456789012345", '["a.b"]', '"1.3"', "true"]:
+        assert stored_for(shell, "spec.version", typed) == json.loads(typed)
+
+
+@pytest.mark.parametrize(
+    "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
+)
+def test_a_label_or_annotation(shell: Shell, path: str) -> None:
+    """When the missing field can only be a string, any value should be sent as one, and a JSON string be unquoted."""
+    for typed in ["4711", "true", "null", '{"a": "b"}']:
+        assert stored_for(shell, path, typed) == typed
+    assert stored_for(shell, path, '"4711"') == "4711"

@@ -12,7 +12,9 @@ import pytest
 from informer import ApiListerWatcher, checks, scan
 from informer.checks.by_name import CheckOption
 from informer.core import fix_commands
-from tests.real.clusters import Cluster
+from informer.resources import CONFIG_MAPS, DEPLOYMENTS
+from tests.real.clusters import Cluster, wait_until
+from tests.real.test_cli_real import run
 
 pytestmark = [pytest.mark.real, pytest.mark.one_client]
 
@@ -88,3 +90,70 @@ async def test_the_commands_that_a_person_is_shown(core: Cluster, tmp_path: Path
     assert (await scan(source, checks=wanted)).bad == ()
     stored = {name: (await core.get(resource, name, namespace=namespace))["spec"] for name in shown}
     assert stored == {"enum": {"modes": ["On"]}, "number": {"count": 10}, "string": {"host": "web"}}
+
+
+async def commands_for(core: Cluster, capsys: Any, resource: Any, namespace: str, path: str) -> dict[str, str]:
+    """Return the command that `scan --check required:PATH` prints for each object."""
+    arguments = [str(resource), "-n", namespace, "--check", f"required:{path}", "-o", "json"]
+    report = json.loads((await run(core.kubeconfig, capsys, "scan", *arguments)).out)
+    return {entry["name"]: entry["commands"][0] for entry in report["bad"]}
+
+
+async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    """When a field's type is unknown, the server should return any number exactly as it was typed."""
+    chance = random.Random(0)
+    numbers = ["5", "-1.3", "0.000001", "1766769344000000001", "1.23456789012345"]
+    texts = ["1.30", "1.0", "1e3", "-0", "9" * 19, "0.0000001"]
+    drawn = [f"{chance.randrange(10 ** chance.randint(1, 12))}.{chance.randrange(10**8)}" for _ in range(6)]
+    typed = numbers + texts + drawn
+    resource, namespace = await core.widgets(), await core.namespace()
+    await core.discovered(resource)
+    for name in range(len(typed)):
+        await core.create(resource, {"metadata": {"name": f"{name}", "namespace": namespace}, "spec": {}})
+    commands = await commands_for(core, capsys, resource, namespace, "spec.version")
+    await core.shell(" && ".join(f"VALUE={text} && {commands[str(name)]}" for name, text in enumerate(typed)))
+
+    raw = await core.kubectl("get", "--raw", resource.path(namespace))
+    items = json.loads(raw, parse_int=lambda text: [text], parse_float=lambda text: [text])["items"]
+    stored = {typed[int(item["metadata"]["name"])]: item["spec"]["version"] for item in items}
+    assert [stored[text] for text in numbers + texts] == [[text] for text in numbers] + texts
+    assert [text for text in drawn if stored[text] not in (text, [text])] == []
+
+
+async def test_a_field_whose_type_the_server_knows(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    """When the server accepts only a string or only a number in the missing field, the value should be stored as that."""
+    schema = {"type": "object", "properties": {"version": {"type": "string"}, "size": {"type": "number"}}}
+    widgets, namespace = await core.widgets(schema=schema), await core.namespace()
+    await core.discovered(widgets)
+
+    async def published() -> bool:
+        return "Widget" in await core.shell(f"kubectl get --raw /openapi/v3/apis/{widgets.group}/v1 || true")
+
+    await wait_until(published)
+    metadata = {"name": "a", "namespace": namespace, "labels": {"app": "a"}}
+    pod = {
+        "metadata": {"labels": {"app": "a"}},
+        "spec": {"containers": [{"name": "c", "image": "i", "env": [{"name": "A"}]}]},
+    }
+    spec = {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": pod}
+    await core.create(widgets, {"metadata": metadata, "spec": {}})
+    await core.create(CONFIG_MAPS, {"metadata": metadata, "data": {"a": "b"}})
+    await core.create(DEPLOYMENTS, {"metadata": metadata, "spec": spec})
+
+    async def deployment_is_settled() -> bool:  # The command for a list item tests the resourceVersion.
+        return "NewReplicaSetAvailable" in str(await core.get(DEPLOYMENTS, "a", namespace=namespace))
+
+    await wait_until(deployment_is_settled)
+    for resource, path, typed, expected in [
+        (DEPLOYMENTS, "spec.template.spec.containers[*].env[*].value", "4711", "4711"),
+        (DEPLOYMENTS, "spec.template.spec.securityContext.runAsUser", "4711", 4711),
+        (CONFIG_MAPS, "data.port", "4711", "4711"),
+        (widgets, "metadata.labels.costcenter", "4711", "4711"),
+        (widgets, "spec.version", "4711", "4711"),
+        (widgets, "spec.size", "1.50", 1.5),
+    ]:
+        await core.shell(f"VALUE={typed}; {(await commands_for(core, capsys, resource, namespace, path))['a']}")
+        stored = await core.get(resource, "a", namespace=namespace)
+        for step in CheckOption.of("required", path).check.steps:
+            stored = stored[step or 0]
+        assert stored == expected, path

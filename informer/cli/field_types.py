@@ -1,0 +1,68 @@
+"""Looks up the type of the field in `--check required:FIELD`, so that its fix command stores `VALUE=5` correctly.
+
+The API server's OpenAPI document covers built-in kinds and CRDs alike, and every authenticated user may read it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from attrs import evolve
+
+from informer.checks.by_name import CheckOption, for_a_string
+from informer.checks.field_checks import FieldCheck
+from informer.client.discovery import document
+from informer.client.lister_watcher import CallsApi
+from informer.codec.fields import Steps
+from informer.core.errors import ApiError
+from informer.core.resource import Resource
+
+
+async def with_field_types(api: CallsApi, resource: Resource, options: Sequence[CheckOption]) -> list[FieldCheck]:
+    """Return the checks of the options, in which each `required` check knows the type of its field if possible."""
+    schemas = await _schemas(api, resource) if any(one.kind == "required" for one in options) else {}
+    return [
+        _narrowed(one.check, _type_at(schemas, resource, one.check.steps)) if one.kind == "required" else one.check
+        for one in options
+    ]
+
+
+def _narrowed(check: FieldCheck, declared: object) -> FieldCheck:
+    """Narrow a check to a string or a number. A value such as `5` or `1.50` could be either, and no other type is in doubt."""
+    if declared == "string":
+        return for_a_string(check)
+    return evolve(check, expected_types=("number",)) if declared in ("integer", "number") else check
+
+
+async def _schemas(api: CallsApi, resource: Resource) -> Mapping[str, Any]:
+    """Return the schemas of the resource's API version by name. They are unavailable before Kubernetes 1.24."""
+    group = f"apis/{resource.group}" if resource.group else "api"
+    try:
+        found = await document(api, f"/openapi/v3/{group}/{resource.version}")
+    except ApiError:
+        return {}
+    return _member(_member(found, "components"), "schemas")
+
+
+def _type_at(schemas: Mapping[str, Any], resource: Resource, steps: Steps) -> object:
+    """Return the `type` that the schemas declare for a field of the resource, or None."""
+    kind = {"group": resource.group, "version": resource.version, "kind": resource.kind}
+    schema: Mapping[str, Any] = {}
+    for candidate in schemas.values():
+        match candidate:
+            case {"x-kubernetes-group-version-kind": [*kinds]} if kind in kinds:
+                schema = candidate
+    for step in steps:
+        others = _member(schema, "additionalProperties")
+        declared = _member(schema, "items") if step is None else _member(_member(schema, "properties"), step)
+        schema = declared or others
+        match schema:
+            case {"$ref": str(reference)} | {"allOf": [{"$ref": str(reference)}]}:
+                schema = _member(schemas, reference.rpartition("/")[2])
+    return schema.get("type")
+
+
+def _member(schema: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    found = schema.get(name)
+    return found if isinstance(found, Mapping) else {}
