@@ -85,6 +85,16 @@ class Survey:
             if finding.verdict is not Verdict.GOOD:
                 self.findings[place] = finding
 
+    def misses_an_unknown_field(self) -> bool:
+        """Return whether the error is about a missing field that neither the schema nor a sampled object has."""
+        if self._missing is None:
+            return False
+        clues, schema = self._suspects.clues, self._suspects.schema
+        if not _has_whole_path(clues):
+            return not self._missing  # It has the paths at which the schema or an object has the field.
+        has_it = any(found.raw for obj in self._sample for found in values_at(obj.raw, clues.trail))
+        return not has_it and not schema_of(schema, clues.trail)
+
     def examples(self, verdicts: Container[Verdict]) -> Sequence[_Examples]:
         """Return the recorded objects of each field that has one of these verdicts."""
         return [self._places[place] for place, finding in self.findings.items() if finding.verdict in verdicts]

@@ -169,3 +169,31 @@ async def test_a_missing_type_id(server: FakeApiServer, cli: Cli, auth: Any) -> 
     log = java("Could not resolve subtype of [simple type, class a.Auth]: missing type id property 'type'", '"auth"')
     report = (await cli("scan", "--error", log, "-o", "json")).json
     assert fields(report["possible"]) == ["bad spec.auth.type"]
+
+
+NO_ZONES = "missing field `zones` at line 1 column 9"
+ZONES = {"type": "object", "properties": {"zones": TEXT}}
+
+
+@pytest.mark.parametrize(
+    ("log", "arguments", "schema", "spec", "older"),
+    [
+        (f"nodepools.hypershift.openshift.io: {NO_ZONES}", [], {}, {}, True),
+        (NO_ZONES, [], {}, {}, True),
+        (NO_ZONES, ["nodepools"], {}, {}, True),
+        (KOTLIN, [], {}, {"placement": {}}, True),
+        (KOTLIN, [], {"backup": ZONES}, {"backup": {"zones": "a"}}, True),
+        (KOTLIN, [], {"placement": ZONES}, {"placement": {}}, False),
+        (KOTLIN, [], {}, {"placement": {"zones": "a"}}, False),
+        (NO_ZONES, [], {"placement": ZONES}, {}, False),
+        (NO_ZONES, [], {}, {"placement": {"zones": "a"}}, False),
+        (NO_ZONES, [], None, {}, False),
+    ],
+)
+async def test_a_crd_that_is_older(server: FakeApiServer, cli: Cli, log, arguments, schema, spec, older) -> None:
+    """When neither the CRD nor any object has the missing field, and only then, it should suspect an outdated CRD."""
+    if schema is not None:
+        server.create(CRDS, nodepools_crd(timeout=TEXT, **schema))
+    create(server, "other", spec)
+    found = await cli("scan", *arguments, "--error", log)
+    assert (found.code, "the CRD may be older than the controller" in found.err) == (0, older)
