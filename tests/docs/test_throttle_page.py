@@ -6,6 +6,7 @@ import asyncio
 import sys
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer
 from informer.testing.eviction import BUDGETS, FakeEvictions, budget
 from tests.docs.pages import README, program
+from tests.docs.test_programs import pod
 
 BLOCKED = Refusal(RefusalKind.BUDGET, "no disruption is allowed")
 
@@ -29,7 +31,7 @@ def test_the_readme():
 
     def evict(node):
         attempts.append(node)
-        return BLOCKED if node == "blocked" else None
+        return [BLOCKED] if node == "blocked" else []
 
     assert names["one_pass"](["blocked", "free"], evict).delay == pytest.approx(30, abs=5)
     now = 20.0
@@ -46,13 +48,43 @@ def test_a_pass():
         attempts.append(node)
         if node == "broken":
             raise ConnectionError
-        return BLOCKED
+        return [BLOCKED]
 
     drains = {"broken": started(0), "expired": started(601), "hurried": started(590), "blocked": started(0)}
     results = program("throttle", "one_pass")["one_pass"](drains, evict, EvictionThrottle())
     assert attempts == ["broken", "hurried", "blocked"]
     assert (results.source, [*results.errors]) == ("hurried", ["broken"])
     assert results.requeue.delay <= 10
+
+
+@pytest.mark.parametrize("other", [RefusalKind.GONE, RefusalKind.REPLACED, RefusalKind.FORBIDDEN])
+@pytest.mark.parametrize("order", [1, -1])
+def test_several_refusals(other, order):
+    """When a PDB blocks one pod and another pod has another problem, both passes should requeue after the interval."""
+
+    def evict(_node):
+        return [BLOCKED, Refusal(other, "another pod")][::order]
+
+    readme = program(README, "one_pass")
+    readme["throttle"] = EvictionThrottle(clock=lambda: 0.0)
+    assert readme["one_pass"](["node"], evict).delay == pytest.approx(30, abs=5)
+    results = program("throttle", "one_pass")["one_pass"]({"node": started(0)}, evict, EvictionThrottle())
+    assert results.requeue.delay == pytest.approx(30, abs=5)
+
+
+def test_the_evict_function():
+    """When an eviction is rejected, the function should go on to the next pod, and skip pods that are terminating."""
+    client = pytest.importorskip("kubernetes.client")
+    pods = [pod(name, "node") for name in ("a", "terminating", "b")]
+    for one in pods:
+        one["metadata"]["uid"] = one["metadata"]["name"]
+    pods[1]["metadata"]["deletionTimestamp"] = "2030-01-01T00:00:00Z"
+    core = Mock()
+    core.list_pod_for_all_namespaces.return_value.items = pods
+    core.create_namespaced_pod_eviction.side_effect = [client.ApiException(403), client.ApiException(503)]
+    assert [refusal.status for refusal in program("throttle", "evict")["evict"](core, "node")] == [403, 503]
+    sent = [call.args[2]["deleteOptions"] for call in core.create_namespaced_pod_eviction.call_args_list]
+    assert sent == [{"preconditions": {"uid": uid}} for uid in "ab"]
 
 
 def test_the_unit_test(monkeypatch):

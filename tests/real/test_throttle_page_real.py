@@ -1,13 +1,14 @@
-"""The loop of docs/throttle.md, on a whole control plane."""
+"""The programs of docs/throttle.md, on a whole control plane."""
 
 import asyncio
+from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 
 from eviction import EvictionThrottle
 from informer.resources import NODES, POD_DISRUPTION_BUDGETS, PODS
-from tests.docs.pages import program
+from tests.docs.pages import README, program
 from tests.real.clusters import GIVE_UP_SECONDS, Cluster, may_read, wait_until
 from tests.real.draining import Pool, record
 
@@ -37,3 +38,47 @@ async def test_prompt_resumption(core: Cluster) -> None:
         await pool.allow("web", 1)
     statuses = [one.status for one in sent if one.is_eviction]
     assert (statuses[0], statuses.count(201)) == (429, 1)
+
+
+@pytest.mark.parametrize("page", [README, "throttle"])
+async def test_the_blocking_client(core: Cluster, page: str) -> None:
+    """When pods vanish before and after a blocked one, the pass should evict the rest and requeue after the interval."""
+    kubernetes = pytest.importorskip("kubernetes")
+    pool = Pool(core, await core.namespace())
+    (node,) = await pool.nodes(1)
+    for app in ("a-gone", "blocked", "free", "z-gone"):
+        await pool.app(app, 1)
+    await pool.budget("blocked", 0)
+    await core.patch(NODES, node, {"spec": {"unschedulable": True}})
+    kinds = []
+
+    class LosesPods(kubernetes.client.CoreV1Api):
+        def list_pod_for_all_namespaces(self, **options):
+            pods = super().list_pod_for_all_namespaces(**options)
+            for pod in pods.items:
+                if pod.metadata.labels["app"].endswith("gone"):
+                    self.delete_namespaced_pod(pod.metadata.name, pool.namespace, grace_period_seconds=0)
+            return pods
+
+    def evict(name):
+        with kubernetes.config.new_client_from_config(str(core.kubeconfig)) as client:
+            for refusal in program("throttle", "evict")["evict"](LosesPods(client), name):
+                kinds.append(refusal.kind)
+                yield refusal
+
+    names = program(page, "one_pass")
+    names["throttle"] = throttle = EvictionThrottle(clock=lambda: 0.0)
+    if page == README:
+        requeue = await asyncio.to_thread(names["one_pass"], [node], evict)
+    else:
+        results = await asyncio.to_thread(names["one_pass"], {node: datetime.now(UTC)}, evict, throttle)
+        assert not results.errors
+        requeue = results.requeue
+    assert kinds == ["gone", "budget", "gone"]
+    assert 0 < requeue.delay <= 30
+    assert throttle.peek(node).refusal.budget == "blocked"
+
+    async def only_the_blocked_pod_is_left() -> bool:
+        return [key.split("/")[1].partition("-")[0] for key in await pool.pods(node)] == ["blocked"]
+
+    await wait_until(only_the_blocked_pod_is_left)
