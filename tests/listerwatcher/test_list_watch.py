@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any
 from uuid import UUID
@@ -171,7 +172,8 @@ async def test_values_of_a_database() -> None:
         (None, "it is a NoneType, not a dict"),
         ({"id": "a"}, "it has no metadata dict"),
         (host(""), "metadata.name is missing or empty"),
-        (host(7), "not made of strings"),
+        (host(True), "not made of strings"),
+        (host(7.5), "not made of strings"),
         (host(object()), "not made of strings"),
         (host("x/y"), "contains '/'"),
         ({"metadata": {"name": "a", "namespace": "x"}}, "namespaced=False"),
@@ -185,6 +187,29 @@ async def test_a_row_without_a_name(row: object, reason: str, caplog: pytest.Log
     assert message.startswith("hosts.v1.inventory.test: skipping an unidentifiable item at index 1: ")
     assert reason in message
     assert message.endswith("(and 1 more in this page)")
+
+
+@pytest.mark.parametrize("number", [7, 0, -1, 2**70, HTTPStatus.OK])
+async def test_integer_keys(number: int) -> None:
+    """When a row's name, namespace and uid are integers, they should become strings, and its columns should not."""
+    row = {"metadata": {"name": number, "namespace": number, "uid": number, "resourceVersion": 1}, "id": 7}
+    (item,) = (await scripted(row, resource=evolve(HOSTS, namespaced=True)).list(ListOptions())).items
+    assert (item.key, item.uid, item.object["id"]) == (f"{number:d}/{number:d}", f"{number:d}", 7)
+
+
+@pytest.mark.parametrize("decode", [None, lambda obj: {"port": obj.get("port")}])
+@pytest.mark.parametrize(("options", "port"), [({}, None), ({"partial_deletes": True}, 22)])
+async def test_a_partial_delete(decode, options, port) -> None:
+    """When a DELETED event has only the identity, `partial_deletes` should decide which object the handlers receive."""
+    table, seen = Table(), []
+    table.put(1, port=22)
+    source = ListWatch(HOSTS, table.list, table.watch, metadata=metadata, **options)
+    async with SharedInformer(DegradedListerWatcher(source, decode=decode, checks=[])) as informer:
+        await informer.add_handler(on_change=seen.append).wait_for_sync(timeout=1)
+        table.log += [{"type": "DELETED", "object": {"id": name, "revision": 1 + name}} for name in (1, 2)]
+        await asyncio.sleep(5)
+    _added, removed = seen
+    assert (removed.object.get("port"), removed.final_state_unknown) == (port, bool(options))
 
 
 async def test_a_forgotten_namespace(caplog: pytest.LogCaptureFixture) -> None:
