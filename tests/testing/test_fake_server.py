@@ -1,6 +1,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import gc
 import json
 import shutil
 import socket
@@ -330,3 +332,34 @@ async def test_no_address_yet() -> None:
     await server.start()
     await server.stop()
     assert server.url.startswith("http://127.0.0.1:")  # the port is kept
+
+
+def test_a_loop_without_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the event loop has no `remove_reader`, like the default loop of Windows, the server should still restart."""
+
+    def unsupported(_fd: int) -> None:
+        raise NotImplementedError
+
+    async def restart() -> None:
+        monkeypatch.setattr(asyncio.get_running_loop(), "remove_reader", unsupported)
+        async with FakeApiServer() as server:
+            await server.stop()
+            await server.start()
+
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        runner.run(restart())
+
+
+@pytest.mark.parametrize("iterations", range(6))
+async def test_a_stop_during_a_connect(iterations: int, caplog: pytest.LogCaptureFixture) -> None:
+    """When the server stops at any stage of accepting a connection, it should cut it, and asyncio should log nothing."""
+    async with FakeApiServer() as server:
+        with socket.create_connection(("127.0.0.1", int(server.url.rpartition(":")[2])), timeout=60) as client:
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            await server.stop()
+            assert server.open_connections == 0
+            with contextlib.suppress(ConnectionResetError):
+                assert client.recv(1) == b""
+    gc.collect(1)
+    assert caplog.messages == []
