@@ -1,0 +1,168 @@
+"""A handler with `in_thread=True` takes changes in batches, and behaves as if it took them one by one."""
+
+import asyncio
+import sys
+import threading
+from contextvars import ContextVar
+
+import pytest
+
+from informer import Added, InformerOptions, Removed, SharedInformer, Updated
+from informer.cache.daemon_thread import DaemonThread
+from tests.processes import SECONDS
+from tests.support import source
+
+NAMES = [f"n{number:03}" for number in range(200)]
+
+
+@pytest.fixture
+def fake():
+    return source(*NAMES)
+
+
+@pytest.fixture
+async def informer(fake):
+    async with SharedInformer(fake, options=InformerOptions(max_backlog=10)) as informer:
+        await informer.wait_for_sync()
+        yield informer
+
+
+class Pause:
+    """Holds a handler's thread in its call for one object."""
+
+    def __init__(self, name):
+        self.name, self.loop = name, asyncio.get_running_loop()
+        self.reached, self.release = asyncio.Event(), threading.Event()
+        self.calls = []
+
+    def __call__(self, obj):
+        self.calls.append(obj.name)
+        if obj.name == self.name:
+            self.loop.call_soon_threadsafe(self.reached.set)
+            assert self.release.wait(SECONDS)
+
+
+async def test_one_switch(informer, monkeypatch):
+    """When many changes are pending, it should hand them to the thread once, and count each as backlog until its end."""
+    jobs, backlogs, submit = [], [], DaemonThread.submit
+    monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
+    handler = informer.add_handler(
+        on_add=lambda _: backlogs.append((handler.backlog, handler.has_synced)), in_thread=True
+    )
+    await handler.wait_for_sync()
+    assert len(jobs) == 1
+    assert backlogs == [(left + 1, False) for left in range(200, 0, -1)]  # the sync marker counts too
+    assert handler.backlog == 0
+
+
+async def test_sync_in_the_middle(informer, fake):
+    """When later changes are queued behind the initial ones, it should have synced before it receives them."""
+    pause, synced = Pause("n100"), []
+    handler = informer.add_handler(on_add=pause, on_delete=lambda _: synced.append(handler.has_synced), in_thread=True)
+    await pause.reached.wait()
+    fake.delete("n000")
+    await informer.wait_until("default/n000", lambda obj: obj is None)
+    pause.release.set()
+    await asyncio.sleep(1)
+    assert synced == [True]
+
+
+async def test_errors_in_a_batch(informer, caplog):
+    """When a call in the middle of a batch raises, it should log that call's key and make all remaining calls."""
+    changes = []
+    handler = informer.add_handler(
+        on_add=lambda obj: 1 / (obj.name != "n100"), on_change=changes.append, in_thread=True, name="h"
+    )
+    await handler.wait_for_sync()
+    assert caplog.messages == ["handler h failed on Added of default/n100; going on with the next"]
+    assert [change.object.name for change in changes] == NAMES
+
+
+@pytest.mark.parametrize("end", ["remove", "stop"])
+async def test_end_in_a_batch(fake, end):
+    """When the handler is removed or the informer stops in the middle of a batch, it should make no further call."""
+    pause = Pause("n100")
+    async with SharedInformer(fake) as informer:
+        handler = informer.add_handler(on_add=pause, in_thread=True)
+        await pause.reached.wait()
+        assert handler.call.key == "default/n100"  # what the warning about a slow call names
+        if end == "remove":
+            removal = asyncio.create_task(handler.remove())
+            await asyncio.sleep(0)
+            pause.release.set()
+            await removal
+    pause.release.set()
+    handler.thread.join(SECONDS)
+    assert pause.calls == NAMES[:101]
+    assert handler.call is None
+
+
+async def test_cancelled_by_other_code(informer, caplog):
+    """When other code cancels the handler's task in a batch, it should log that, and deliver every change once."""
+    pause = Pause("n100")
+    handler = informer.add_handler(on_add=pause, in_thread=True, name="h")
+    await pause.reached.wait()
+    handler._task.cancel()
+    while not caplog.messages:  # noqa: ASYNC110 - a few iterations of the loop
+        await asyncio.sleep(0)
+    pause.release.set()
+    await handler.wait_for_sync()
+    assert caplog.messages == ["handler h failed on Added of default/n100; going on with the next"]
+    assert pause.calls == NAMES
+
+
+async def test_merging_in_a_batch(informer, fake):
+    """When objects change while their adds wait in a running batch, it should merge those adds too."""
+    pause, changes = Pause("n000"), []
+    handler = informer.add_handler(on_add=pause, on_change=changes.append, in_thread=True)
+    await pause.reached.wait()
+    fake.delete("n001")
+    for number in range(500):
+        fake.update("n002", {"n": number})
+    await informer.wait_until("default/n002", lambda obj: obj["spec"] == {"n": 499})
+    pause.release.set()
+    await handler.wait_for_sync()
+    assert changes[1].object.name == "n002"
+    assert changes[1].object["spec"]["n"] > 0
+
+
+async def test_context_variables(informer):
+    """When a call sets a context variable, it should not be set in the next call."""
+    variable, seen = ContextVar("variable", default=None), []
+    await informer.add_handler(
+        on_add=lambda obj: seen.append(variable.get()) or variable.set(obj), in_thread=True
+    ).wait_for_sync()
+    assert seen == [None] * 200
+
+
+@pytest.mark.real_time
+async def test_order_while_merging():
+    """When the loop merges the queue while the thread takes from it, it should keep each object's changes in order."""
+    fake, known, wrong = source(*NAMES[:20]), {}, []
+
+    def replay(change):
+        match change:
+            case Added(obj):
+                known[obj.name] = obj
+            case Updated(old, new):
+                if known[new.name] is not old:
+                    wrong.append(change)
+                known[new.name] = new
+            case Removed(obj):
+                del known[obj.name]
+
+    before = sys.getswitchinterval()
+    sys.setswitchinterval(1e-6)
+    try:
+        async with SharedInformer(fake, options=InformerOptions(max_backlog=2)) as informer:
+            handler = informer.add_handler(on_change=replay, in_thread=True)
+            await handler.wait_for_sync()
+            for number in range(3000):
+                fake.update(NAMES[number % 20], {"n": number})
+            await informer.wait_until("default/n019", lambda obj: obj["spec"] == {"n": 2999}, timeout=SECONDS)
+            while handler.backlog:  # noqa: ASYNC110 - the other side is a thread
+                await asyncio.sleep(0.001)
+    finally:
+        sys.setswitchinterval(before)
+    assert wrong == []
+    assert known == {obj.name: obj for obj in informer.lister.list()}
