@@ -1,0 +1,67 @@
+"""An asyncio informer in a forked child."""
+
+import pytest
+
+from tests.blocking.support import program
+
+pytestmark = pytest.mark.long
+
+START = """
+import asyncio, os
+from informer import SharedInformer
+from informer.resources import PODS
+from informer.testing import FakeListerWatcher
+
+fake = FakeListerWatcher(PODS)
+fake.create("a")
+pods = SharedInformer(fake)
+
+async def start():
+    await pods.start()
+    await pods.wait_for_sync()
+
+def report():
+    print(pods.health.state, len(pods.lister), pods.health.last_error)
+"""
+LEFT_BEHIND = (
+    "stopped 1 this process was forked after the informer had started, and the informer runs only in the parent process"
+)
+
+
+def test_fork_of_a_running_loop():
+    """When a process with a running informer forks, it should report `stopped` in the child, and still serve reads."""
+    source = """
+async def main():
+    await start()
+    if os.fork() == 0:
+        report()
+        os._exit(0)
+    os.wait()
+    report()
+    await pods.stop()
+
+asyncio.run(main())
+"""
+    with program(START + source) as process:
+        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 1 None"]
+
+
+def test_loop_that_resumes_in_the_child():
+    """When a daemon forks while its loop is paused, it should report `live` once the child runs that loop."""
+    source = """
+async def work():
+    fake.create("b")
+    await pods.wait_until("default/b", bool)
+    report()
+
+loop = asyncio.new_event_loop()
+loop.run_until_complete(start())
+if os.fork() == 0:
+    report()
+    loop.run_until_complete(work())
+else:
+    os.wait()
+os._exit(0)
+"""
+    with program(START + source) as process:
+        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 2 None"]
