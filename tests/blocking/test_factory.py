@@ -1,0 +1,332 @@
+"""The blocking factory: its informers, its start and its stop."""
+
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from attrs import frozen
+from prometheus_client import CollectorRegistry
+
+import informer
+from informer import ConfigError, InformerError, InformerOptions, Metadata, NotSyncedError, SyncError, blocking, checks
+from informer.resources import PODS
+from tests.blocking.support import Calls, eventually, no_thread_left, open_client, pod, touch, wait_for_ctrl_c
+from tests.processes import SECONDS, interruptible
+
+
+@frozen
+class Pod:
+    metadata: Metadata
+
+
+def test_shared(factory, pods):
+    """When the same selection is requested twice, it should return the same informer, which probes accept."""
+    assert factory.informer(PODS) is pods
+    assert factory.informers == [pods]
+    assert type(pods.lister) is informer.Lister
+    assert informer.readiness(*factory.informers) == (200, "pods.v1: live, synced\n")
+
+
+def test_arguments_are_forwarded(factory, monkeypatch):
+    """When an informer is requested, it should pass every argument to the asyncio factory."""
+    names = informer.InformerFactory.informer.__kwdefaults__
+
+    def report(_self, _resource, **arguments):
+        raise LookupError(arguments)
+
+    monkeypatch.setattr(informer.InformerFactory, "informer", report)
+    with pytest.raises(LookupError) as raised:
+        factory.informer(PODS, **{name: name for name in names})
+    assert raised.value.args == ({name: name for name in names},)
+
+
+def test_degraded_mode_models_and_metrics(server, client):
+    """When an object is invalid, it should be quarantined, while the others become instances and are counted."""
+    server.create(PODS, pod("bad", timeout="5"))
+    registry, quarantined = CollectorRegistry(), Calls()
+    with blocking.InformerFactory(client, options=InformerOptions(registry=registry)) as factory:
+        pods = factory.informer(PODS, model=Pod, checks=[checks.duration("spec.timeout")])
+        pods.add_handler(on_quarantined=lambda _, entry: quarantined.put(entry.key))
+        assert quarantined.next() == "default/bad"
+        assert type(pods.lister["default/a"]) is Pod
+        with pytest.raises(informer.QuarantinedError):
+            pods.lister["default/bad"]
+        assert registry.get_sample_value("informer_objects", {"resource": "pods.v1", "informer": ""}) == 2
+
+
+def test_forbidden(server, factory):
+    """When the list is forbidden, it should raise from the wait and from the lister, and never read as empty."""
+    server.forbid(PODS)
+    pods = factory.informer(PODS)
+    eventually(lambda: pods.health.state == "failing")
+    for waiter in (factory, pods):
+        with pytest.raises(SyncError, match="403"):
+            waiter.wait_for_sync(timeout=0.01)
+    with pytest.raises(NotSyncedError, match=r"; call wait_for_sync\(\)"):
+        pods.lister.list()
+
+
+@pytest.mark.long
+def test_on_unhealthy_may_block(server, client):
+    """When `on_unhealthy` is called, it should run outside the loop's thread, so that it can use the factory."""
+    server.forbid(PODS)
+    calls = Calls()
+    options = InformerOptions(on_unhealthy=lambda _: calls.put(factory.informer(PODS)), unhealthy_after=1)
+    with blocking.InformerFactory(client, options=options) as factory:
+        assert factory.informer(PODS) is calls.next()
+
+
+# ---------------------------------------------------------------------- start
+
+
+def test_before_the_start(client):
+    """When a factory has not been started, it should have no thread, say so, and ignore a stop."""
+    with no_thread_left():
+        factory = blocking.InformerFactory(client)
+    for call in (lambda: factory.informer(PODS), factory.wait_for_sync):
+        with pytest.raises(RuntimeError, match="start the factory first"):
+            call()
+    factory.stop()
+    with factory:
+        factory.informer(PODS).wait_for_sync()
+        with pytest.raises(RuntimeError, match="used before"):
+            factory.start()
+
+
+@pytest.mark.parametrize("wrong", [None, "kubeconfig", object()])
+def test_not_a_client(wrong):
+    """When the client is not a client, it should be rejected instead of using the default kubeconfig."""
+    with pytest.raises(TypeError, match=r"blocking\.connect\(\)"):
+        blocking.InformerFactory(wrong)
+
+
+def test_failed_connect(tmp_path):
+    """When `connect` finds no kubeconfig, it should raise ConfigError and leave no thread."""
+    with no_thread_left(), pytest.raises(ConfigError):
+        blocking.connect(tmp_path / "missing")
+
+
+def test_failed_start(tmp_path):
+    """When the client's certificate cannot be loaded, it should raise from start and leave no thread."""
+    official = pytest.importorskip("kubernetes.client")
+    settings = official.Configuration(host="https://127.0.0.1:1", ssl_ca_cert=str(tmp_path / "missing"))
+    factory = blocking.InformerFactory(official.ApiClient(settings))
+    with no_thread_left(), pytest.raises(ConfigError):
+        factory.start()
+    factory.stop()
+
+
+def test_stop_during_the_start(client, monkeypatch):
+    """When a signal handler calls stop during the start, it should be stopped once start returns."""
+    factory, start = blocking.InformerFactory(client), informer.InformerFactory.start
+
+    async def interrupted(self):
+        factory.stop()
+        await start(self)
+
+    monkeypatch.setattr(informer.InformerFactory, "start", interrupted)
+    with no_thread_left():
+        factory.start()
+    with pytest.raises(InformerError, match="was stopped"):
+        factory.informer(PODS)
+
+
+# ---------------------------------------------------------------------- stop
+
+READS = [
+    lambda lister: lister.get("a", None, namespace="default"),
+    lambda lister: lister["default/a"],
+    lambda lister: "default/a" in lister,
+    lambda lister: lister.list(),
+    lambda lister: lister.withheld(),
+    lambda lister: lister.items(),
+    lambda lister: lister.by_index("all", "x"),
+    lambda lister: lister.index_values("all"),
+    len,
+    iter,
+]
+
+
+@pytest.mark.parametrize("arguments", [{}, {"model": Pod}, {"namespace": ["default"]}], ids=str)
+def test_after_the_stop(server, factory, arguments):
+    """When the factory has stopped, it should say so on every read, even of a lister that was obtained earlier."""
+    pods = factory.informer(PODS, **arguments)
+    lister, index = pods.lister, pods.add_index("all", lambda _: ["x"])
+    factory.wait_for_sync()
+    assert len(index["x"]) == 2
+    factory.stop()
+    for read in READS:
+        with pytest.raises(InformerError, match=r"pods\.v1 no longer updates: the factory was stopped"):
+            read(lister)
+    for call in (lambda: index["x"], lambda: pods.add_handler(on_add=print), pods.changes().__enter__):
+        with pytest.raises(InformerError, match="the factory was stopped"):
+            call()
+    assert (pods.health.state, lister.synced, lister.complete) == ("stopped", False, False)
+    assert informer.readiness(pods)[0] == informer.liveness(pods)[0] == 503
+    eventually(lambda: not server.open_watches())
+
+
+def test_stop_waits_for_the_running_call(factory, pods):
+    """When a handler is running, it should let that call finish and read the lister, and begin no other."""
+    calls = Calls()
+
+    def on_add(obj):
+        calls.put(obj.name)
+        assert ended.wait(SECONDS)
+        calls.put(len(pods.lister))
+
+    ended = threading.Event()
+    pods.add_handler(on_add=on_add)
+    assert calls.next() == "a"
+    with ThreadPoolExecutor() as pool:
+        stopping = pool.submit(factory.stop, timeout=None)
+        eventually(lambda: not pods._twin.handlers)
+        assert not stopping.done()
+        ended.set()
+    assert calls.next() == 2
+    assert calls.empty()
+
+
+def test_handler_that_waits_for_the_stopping_thread(factory, pods, caplog):
+    """When a handler waits for the thread that calls stop, it should return after the timeout and name the handler."""
+    threads, lock = Calls(), threading.Lock()
+
+    def on_add(_):
+        threads.put(threading.current_thread())
+        with lock:
+            pass
+
+    with lock:
+        pods.add_handler(on_add=on_add, name="router")
+        thread = threads.next()
+        factory.stop(timeout=0.01)
+        factory.stop(timeout=None)
+    thread.join(SECONDS)
+    assert caplog.messages == ["handler router is still running, and stop() no longer waits for it"]
+    assert threads.empty()
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_stop_from_handlers(factory, pods, count, caplog):
+    """When handlers call stop at the same time, it should return in each of them."""
+    together, returned = threading.Barrier(count + 1), Calls()
+
+    def on_add(obj):
+        together.wait(SECONDS)
+        factory.stop(timeout=None)
+        returned.put(obj.name)
+
+    for _ in range(count):
+        pods.add_handler(on_add=on_add)
+    together.wait(SECONDS)
+    assert [returned.next() for _ in range(count)] == ["a"] * count
+    assert pods.health.state == "stopped"
+    assert caplog.messages == []
+
+
+@pytest.fixture
+def on_signal():
+    """Installs a handler for SIGUSR1, and returns a function that sends the signal to the main thread."""
+    before = signal.getsignal(signal.SIGUSR1)
+
+    def install(handler):
+        signal.signal(signal.SIGUSR1, lambda *_: handler())
+        return lambda *_: signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    yield install
+    signal.signal(signal.SIGUSR1, before)
+
+
+def test_stop_from_a_signal_handler(factory, pods, on_signal):
+    """When a signal handler calls stop while the main thread iterates over changes, it should end the iteration."""
+    send = on_signal(factory.stop)
+    with pods.changes() as changes:
+        assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
+        pods.add_handler(on_add=lambda obj: obj.name == "b" and send())
+        assert list(changes) == []
+    assert pods.health.state == "stopped"
+
+
+def test_stop_from_a_signal_handler_during_a_stop(factory, pods, on_signal):
+    """When a signal handler calls stop while the main thread is already in stop, it should return from both."""
+    began, signalled = threading.Event(), threading.Event()
+    send = on_signal(lambda: (signalled.set(), factory.stop()))
+
+    def on_add(_):
+        began.set()
+        eventually(lambda: not pods._twin.handlers)
+        send()
+        assert signalled.wait(SECONDS)
+
+    pods.add_handler(on_add=on_add)
+    assert began.wait(SECONDS)
+    factory.stop()
+    assert signalled.is_set()
+
+
+def test_stop_while_the_loop_is_blocked(factory, monkeypatch):
+    """When the loop is blocked, for example by a lock that an interrupted thread holds, it should not hang in stop."""
+    threads, release = Calls(), threading.Event()
+    factory.informer(PODS, decode=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS))
+    thread = threads.next()
+    with monkeypatch.context() as patch:
+        patch.setattr("informer.blocking.lifetime.CLEANUP_SECONDS", 0.01)
+        patch.setattr("informer.core.loop_thread.CLEANUP_SECONDS", 0.01)
+        factory.stop()
+    assert thread.is_alive()
+    release.set()
+
+
+def test_ctrl_c_during_a_wait(server, factory, pods, monkeypatch):
+    """When Ctrl-C interrupts a wait, it should raise there and leave the factory running."""
+    monkeypatch.setattr(informer.InformerFactory, "wait_for_sync", wait_for_ctrl_c)
+    with interruptible(), pytest.raises(KeyboardInterrupt):
+        factory.wait_for_sync()
+    server.create(PODS, pod("c"))
+    eventually(lambda: "default/c" in pods.lister)
+
+
+def test_call_from_the_loop(factory, pods, caplog):
+    """When an index function calls a blocking method, it should fail with an explanation instead of hanging."""
+    pods.add_index("wrong", lambda _: factory.stop())
+    assert "cannot be used from its own thread" in caplog.text
+    assert pods.health.state == "live"
+
+
+def test_unexpected_exception(server, client, monkeypatch, caplog):
+    """When a bug stops the informers, it should be logged, and raised by reads, by changes() and by the block."""
+
+    def bug(*_):
+        raise AttributeError("a bug")
+
+    factory = blocking.InformerFactory(client).__enter__()
+    pods = factory.informer(PODS)
+    with pods.changes() as changes:
+        assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
+        monkeypatch.setattr("informer.cache.store.Cache.apply", bug)
+        touch(server, "a", 1)
+        with pytest.raises(InformerError) as raised:
+            next(changes)
+    assert isinstance(raised.value.__cause__, AttributeError)
+    eventually(lambda: "AttributeError: a bug" in caplog.text)
+    assert pods.health.state == "stopped"
+    with pytest.raises(InformerError, match="stopped by an unexpected AttributeError"):
+        len(pods.lister)
+    with pytest.raises(AttributeError, match="a bug"):
+        factory.__exit__(None, None, None)
+
+
+def test_shared_connection(kubeconfig):
+    """When factories share a connection, it should outlive each of them, and stop the rest when it is closed."""
+    with open_client("connection", kubeconfig) as connection:
+        first, second = blocking.InformerFactory(connection), blocking.InformerFactory(connection)
+        second.start()
+        with first:
+            first.informer(PODS).wait_for_sync()
+        pods, calls = second.informer(PODS), Calls()
+        pods.add_handler(on_add=calls.put)
+        assert calls.next().name == "a"
+    assert pods.health.state == "stopped"
+    with pytest.raises(InformerError, match="the connection cannot be used: it was closed"):
+        blocking.InformerFactory(connection).start()

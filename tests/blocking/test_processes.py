@@ -1,0 +1,129 @@
+"""What needs a process of its own: forks, the end of the main thread, and the cost of the import."""
+
+import signal
+import sys
+
+import pytest
+
+from informer.resources import PODS
+from tests.blocking.support import eventually, pod, program
+
+pytestmark = pytest.mark.long
+
+START = """
+import os, sys, threading
+from informer import InformerError, blocking
+from informer.resources import PODS
+
+if sys.argv[2] == "connection":
+    client = blocking.connect(sys.argv[1])
+else:
+    from kubernetes import config
+    client = config.new_client_from_config(sys.argv[1])
+factory = blocking.InformerFactory(client)
+factory.start()
+pods = factory.informer(PODS)
+factory.wait_for_sync()
+
+def wait_for_pod_c():
+    with pods.changes() as changes:
+        print("waiting")
+        print(next(change.object.name for change in changes if change.object.name == "c"))
+"""
+
+
+@pytest.fixture(params=["connection", "official"])
+def arguments(request, kubeconfig):
+    if request.param == "official":
+        pytest.importorskip("kubernetes")
+    return kubeconfig, request.param
+
+
+def test_fork(server, arguments):
+    """When the process forks, it should say so in the child, and the child's stop and exit should spare the parent."""
+    source = """
+registration = pods.add_handler(on_add=lambda _: None)
+lister = pods.lister
+if os.fork() == 0:
+    print(pods.health.state, pods.health.last_error)
+    for call in (lister.list, factory.wait_for_sync, pods.changes().__enter__):
+        try:
+            call()
+        except InformerError as error:
+            print(error)
+    registration.remove()
+    factory.stop()
+    client.close()
+    del client, factory, pods, lister, registration, call
+    import gc
+    gc.collect()
+    sys.exit(0)
+assert os.wait()[1] == 0
+wait_for_pod_c()
+"""
+    with program(START + source, *arguments) as process:
+        lines = [process.stdout.readline() for _ in range(4)]
+        assert lines[0].startswith("stopped ")
+        assert all("was forked" in line and "start a factory in each child" in line for line in lines)
+        assert process.stdout.readline() == "waiting\n"
+        server.create(PODS, pod("c"))
+        assert process.stdout.readline() == "c\n"
+    assert len(server.watches()) == 1
+
+
+# These versions refuse to start any thread after the main thread has returned (cpython#113964).
+@pytest.mark.xfail((3, 12) <= sys.version_info < (3, 12, 3), reason="a bug of Python 3.12.0 to 3.12.2", run=False)
+def test_main_thread_returns(server, arguments):
+    """When the main thread has returned while another thread works, it should still send requests."""
+    source = """
+def work():
+    threading.main_thread().join()
+    wait_for_pod_c()
+    with blocking.InformerFactory(client) as second:
+        second.informer(PODS).wait_for_sync()
+    print("synced")
+
+threading.Thread(target=work).start()
+"""
+    with program(START + source, *arguments) as process:
+        assert process.stdout.readline() == "waiting\n"
+        eventually(server.open_watches)
+        server.expire_watches()
+        server.create(PODS, pod("c"))
+        assert process.stdout.read() == "c\nsynced\n"
+
+
+def test_exit_without_stop(arguments):
+    """When a program ends while a handler hangs, it should exit quietly, without having imported kubernetes-asyncio."""
+    source = """
+began = threading.Event()
+pods.add_handler(on_add=lambda _: began.set() or threading.Event().wait())
+began.wait()
+print("kubernetes_asyncio" in sys.modules)
+
+class Service:
+    def __del__(self, stop=factory.stop):
+        stop()
+
+service = Service()
+"""
+    with program(START + source, *arguments) as process:
+        assert process.stdout.read() == "False\n"
+
+
+def test_ctrl_c(arguments):
+    """When Ctrl-C arrives in a with block, it should stop the factory and leave only the main thread."""
+    source = """
+factory.stop()
+try:
+    with client, blocking.InformerFactory(client) as factory:
+        pods = factory.informer(PODS)
+        pods.add_handler(on_add=lambda _: None)
+        wait_for_pod_c()
+except KeyboardInterrupt:
+    print(threading.active_count())
+"""
+    with program(START + source, *arguments) as process:
+        assert process.stdout.readline() == "waiting\n"
+        process.send_signal(signal.SIGINT)
+        assert process.stdout.read() == "1\n"

@@ -1,0 +1,127 @@
+"""The handlers and iterators of a blocking informer."""
+
+import asyncio
+import sys
+import threading
+from functools import partial
+
+import pytest
+
+from informer import Added, InformerOptions, Removed, Updated, blocking
+from informer.resources import PODS
+from tests.blocking.support import Calls, eventually, pod, touch, wait_for_ctrl_c
+from tests.processes import SECONDS, interruptible
+
+
+def test_handlers(server, pods):
+    """When objects change, it should call each handler in order in its own thread, even while another one blocks."""
+    calls, release = Calls(), threading.Event()
+    pods.add_handler(on_add=lambda _: release.wait(SECONDS))
+    pods.add_handler(
+        on_add=lambda new: calls.put(("add", new.name)),
+        on_update=lambda _, new: calls.put(("update", new.name)),
+        on_delete=lambda last: calls.put(("delete", threading.current_thread().name, last.name)),
+        name="recorder",
+    )
+    touch(server, "a", 1)
+    server.delete(PODS, "b", namespace="default")
+    expected = [("add", "a"), ("add", "b"), ("update", "a"), ("delete", "handler recorder", "b")]
+    assert [calls.next() for _ in expected] == expected
+    release.set()
+
+
+@pytest.mark.parametrize(
+    ("callbacks", "message"),
+    [
+        ({}, "at least one function"),
+        ({"on_add": asyncio.sleep}, "on_add must be a plain function"),
+        ({"on_delete": 1}, "on_delete must be a function"),
+        ({"on_update": lambda new: new}, "on_update is called with 2 positional arguments"),
+    ],
+)
+def test_wrong_callbacks(pods, callbacks, message):
+    """When a callback cannot work, it should be rejected at once."""
+    with pytest.raises(TypeError, match=message):
+        pods.add_handler(**callbacks)
+
+
+@pytest.mark.parametrize(("fail", "text"), [(int, "invalid literal"), (sys.exit, "on_add called sys.exit()")])
+def test_failing_handler(pods, fail, text, caplog):
+    """When a handler raises or calls sys.exit(), it should log that and go on."""
+
+    def on_add(calls, obj):
+        if obj.name == "a":
+            fail("x")
+        calls.put(obj.name)
+
+    calls = Calls()
+    pods.add_handler(on_add=partial(on_add, calls))
+    assert calls.next() == "b"
+    assert caplog.messages == ["handler partial failed on Added of default/a; going on with the next"]
+    assert text in caplog.text
+
+
+def test_remove(factory, pods):
+    """When a handler is removed, it should end its thread, and removing it again should do nothing."""
+    calls = Calls()
+    registration = pods.add_handler(on_add=lambda _: calls.put(threading.current_thread()))
+    thread = calls.next()
+    registration.remove()
+    assert not thread.is_alive()
+    factory.stop()
+    registration.remove()
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_remove_from_handlers(pods, count):
+    """When a handler removes itself, or two remove each other, it should not deadlock."""
+    together, calls = threading.Barrier(count + 1), Calls()
+
+    def on_add(number, obj):
+        together.wait(SECONDS)
+        registrations[(number + 1) % count].remove()
+        calls.put(obj.name)
+
+    registrations = [pods.add_handler(on_add=partial(on_add, number)) for number in range(count)]
+    together.wait(SECONDS)
+    assert [calls.next() for _ in range(count)] == ["a"] * count
+
+
+def test_changes(server, pods):
+    """When changes are iterated, it should yield the cached objects and then each change, until the block is left."""
+    with pods.changes() as changes:
+        touch(server, "a", 1)
+        server.delete(PODS, "b", namespace="default")
+        server.create(PODS, pod("c"))
+        assert [type(next(changes)) for _ in range(4)] == [Added, Added, Updated, Removed]
+    assert list(changes) == []
+    assert pods._twin._handlers.consumers == 0
+
+
+def test_changes_are_merged(server, client):
+    """When the iterating thread falls behind, it should receive merged changes that end with the latest state."""
+    with blocking.InformerFactory(client, options=InformerOptions(max_backlog=4)) as factory:
+        pods = factory.informer(PODS)
+        with pods.changes() as changes:
+            assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
+            for number in range(50):
+                touch(server, "a", number)
+            server.create(PODS, pod("last"))
+            eventually(lambda: "default/last" in pods.lister)
+            updates = []
+            while isinstance(change := next(changes), Updated):
+                updates.append(change.new.metadata.labels["n"])
+    assert len(updates) < 10
+    assert updates[-1] == "49"
+
+
+def test_changes_after_an_interruption(server, pods, monkeypatch):
+    """When an exception from a signal handler interrupts the wait, it should continue afterwards with the next change."""
+    with pods.changes() as changes:
+        assert [next(changes).object.name for _ in range(2)] == ["a", "b"]
+        with monkeypatch.context() as patch, interruptible():
+            patch.setattr("informer.cache.delta_queue.DeltaQueue.wait", wait_for_ctrl_c)
+            with pytest.raises(KeyboardInterrupt):
+                next(changes)
+        server.create(PODS, pod("c"))
+        assert next(changes).object.name == "c"
