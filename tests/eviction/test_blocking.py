@@ -1,0 +1,124 @@
+"""`eviction.blocking`: the drain of a program without an event loop."""
+
+import asyncio
+import signal
+import threading
+
+import pytest
+
+import eviction
+from eviction import DrainError, blocking
+from informer import ApiError
+from informer.testing import FakeApiServer
+from informer.testing.eviction import BUDGETS, NODES, PODS, FakeEvictions, budget
+from tests.blocking.support import eventually, no_thread_left, open_client, wait_for_ctrl_c
+from tests.processes import interruptible
+
+OPTIONS = {"force": True, "wait_for_volumes": False}
+
+
+@pytest.fixture
+def server():
+    with no_thread_left(), FakeApiServer([NODES, PODS, BUDGETS]) as server:
+        for name in ("one", "two"):
+            server.create(NODES, {"metadata": {"name": name}, "spec": {}})
+            metadata = {"name": f"on-{name}", "namespace": "default", "labels": {"app": name}}
+            server.create(PODS, {"metadata": metadata, "spec": {"nodeName": name}, "status": {"phase": "Running"}})
+        yield server
+
+
+@pytest.fixture
+def evictions(server):
+    return FakeEvictions(server)
+
+
+@pytest.fixture(params=["connection", "official"])
+def client(request, server, evictions, tmp_path):
+    with open_client(request.param, server.kubeconfig(tmp_path / "kubeconfig")) as client:
+        yield client
+
+
+def is_cordoned(server, node):
+    return bool(server.get(NODES, node)["spec"].get("unschedulable"))
+
+
+def test_cordon(server, client):
+    """When a node is cordoned and uncordoned, it should change the node, and raise for one that does not exist."""
+    blocking.cordon(client, "one")
+    assert is_cordoned(server, "one")
+    blocking.uncordon(client, "one")
+    assert not is_cordoned(server, "one")
+    with pytest.raises(ApiError, match="404"):
+        blocking.cordon(client, "three")
+
+
+def test_callbacks(server, evictions, client):
+    """When callbacks are given, it should run them in the calling thread, and cordon only after `on_cordon` returns."""
+    threads, cordoned_before = set(), {}
+
+    def on_cordon(node):
+        threads.add(threading.current_thread())
+        blocking.uncordon(client, node)  # this would hang or fail on the loop
+        cordoned_before[node] = is_cordoned(server, node)
+
+    def names():
+        threads.add(threading.current_thread())
+        yield from ("one", "two")
+
+    result = blocking.drain(
+        client, names(), on_cordon=on_cordon, on_progress=lambda _: threads.add(threading.current_thread()), **OPTIONS
+    )
+    assert result.done
+    assert sorted(evictions.evicted) == ["default/on-one", "default/on-two"]
+    assert threads == {threading.current_thread()}
+    assert cordoned_before == {"one": False, "two": False}
+    assert is_cordoned(server, "one")
+
+
+def test_failures(server, evictions, client):
+    """When a node or a callback fails, it should raise the same exception as the asyncio function."""
+    with pytest.raises(ZeroDivisionError):
+        blocking.drain(client, "one", on_cordon=lambda _: 1 / 0, **OPTIONS)
+    assert not is_cordoned(server, "one")
+    with pytest.raises(DrainError, match="on-one"):
+        blocking.drain(client, "one")
+    for name in ("on_progress", "on_cordon"):
+        with pytest.raises(TypeError, match=f"{name} must be a plain function"):
+            blocking.drain(client, "one", **{name: asyncio.sleep})
+    assert evictions.evicted == []
+
+
+def test_arguments_are_forwarded(client, monkeypatch):
+    """When a drain is started, it should pass every option to the asyncio function."""
+    options = {name: name for name in eviction.drain.__kwdefaults__} | {"on_progress": None, "on_cordon": None}
+
+    async def report(_api, _nodes, **arguments):
+        return arguments
+
+    monkeypatch.setattr("eviction.drains.drain.drain", report)
+    assert blocking.drain(client, "one", **options) == options
+
+
+def test_ctrl_c(server, evictions, client):
+    """When Ctrl-C interrupts a blocked drain, it should have ended its watches, so that no eviction can follow."""
+    server.create(BUDGETS, budget("one", {"app": "one"}, allowed=0))
+
+    def on_progress(_):
+        eventually(lambda: server.open_watches(BUDGETS))
+        signal.raise_signal(signal.SIGINT)
+
+    with interruptible(), pytest.raises(KeyboardInterrupt):
+        blocking.drain(client, "one", on_progress=on_progress, retry_interval=0.01, **OPTIONS)
+    server.delete(BUDGETS, "one", namespace="default")
+    eventually(lambda: not server.open_watches())
+    assert blocking.drain(client, "two", **OPTIONS).done
+    assert evictions.evicted == ["default/on-two"]
+
+
+def test_ctrl_c_during_an_eviction(server, client):
+    """When Ctrl-C arrives while an eviction is in flight, it should still report that to `on_progress`."""
+    reports = []
+    server.add_subresource(PODS, "eviction", wait_for_ctrl_c)
+    with interruptible(), pytest.raises(KeyboardInterrupt):
+        blocking.drain(client, "one", on_progress=reports.append, **OPTIONS)
+    assert "default/on-one (asked, and may be on its way out)" in reports[-1].message
