@@ -1,3 +1,3 @@
-"""Splits JSON and reads single fields from it without decoding whole objects. Also reads and writes YAML."""
+"""Splits JSON and reads single fields from it without decoding whole objects. Also handles YAML and JSON Patch."""
 
 from __future__ import annotations

@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from informer.codec.json_patch import PatchError, json_patch
 from informer.testing.apiserver.history import History, Key, Stored
-from informer.testing.apiserver.patches import PatchError, json_patch, merge_patch
+from informer.testing.apiserver.patches import merge_patch
 
 OPERATIONS = st.lists(st.tuples(st.sampled_from("abc"), st.booleans(), st.sampled_from([0, 1])), max_size=40)
 
@@ -141,10 +142,15 @@ def test_merge_patch_examples(target, patch, expected):
         ),
         ({"a": 1}, [{"op": "replace", "path": "", "value": [1]}], [1]),
         ({"a": {"b": [1.0]}}, [{"op": "test", "path": "/a", "value": {"b": [1]}}], {"a": {"b": [1.0]}}),
+        # In these, the API server departs from the RFC.
+        ({}, [{"op": "replace", "path": "/x", "value": 1}], {"x": 1}),
+        ({}, [{"op": "test", "path": "/x", "value": None}, {"op": "add", "path": "/y"}], {"y": None}),
+        ({}, [{"op": "copy", "from": "/x", "path": "/y"}], {"y": None}),
+        ({"l": [1, 2]}, [{"op": "remove", "path": "/l/-1"}, {"op": "add", "path": "/l/01", "value": 3}], {"l": [1, 3]}),
     ],
 )
 def test_json_patch_examples(target, steps, expected):
-    """When operations are applied, the result should be RFC 6902's, and the target stay as it was."""
+    """When operations are applied, the result should be the API server's, and the target stay as it was."""
     before = json.dumps(target)
     assert json_patch(target, steps) == expected
     assert json.dumps(target) == before
@@ -156,18 +162,18 @@ def test_json_patch_examples(target, steps, expected):
         {"op": "test", "path": "/a", "value": True},
         {"op": "test", "path": "/l/0", "value": 2},
         {"op": "remove", "path": "/x"},
-        {"op": "replace", "path": "/x", "value": 1},
+        {"op": "replace", "path": "/x/y", "value": 1},
         {"op": "add", "path": "/x/y", "value": 1},
         {"op": "add", "path": "/l/5", "value": 1},
-        {"op": "add", "path": "/l/01", "value": 1},
+        {"op": "add", "path": "/l/1.0", "value": 1},
         {"op": "remove", "path": "/l/-"},
         {"op": "remove", "path": "/l/2"},
         {"op": "add", "path": "/a/b", "value": 1},
         {"op": "add", "path": "x", "value": 1},
-        {"op": "add", "path": "/x"},
+        {"op": "add", "path": "", "value": {}},
         {"op": "nope", "path": "/a"},
         {"path": "/a"},
-        {"op": "copy", "from": "/x", "path": "/a"},
+        {"op": "copy", "from": "/x/y", "path": "/a"},
     ],
 )
 def test_json_patch_refusals(step):

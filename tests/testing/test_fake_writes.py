@@ -215,7 +215,7 @@ async def test_patches(server: FakeApiServer, http: Http, kind: str, patch: obje
             "the server rejected our request due to an error in our request",
         ),
         (STEPS, [{"op": "remove", "path": "/spec/nope"}], 422, "the server rejected our request"),
-        (STEPS, [{"op": "replace", "path": "/spec/nope", "value": 1}], 422, "the server rejected our request"),
+        (STEPS, [{"op": "replace", "path": "/spec/nope/x", "value": 1}], 422, "the server rejected our request"),
         (STEPS, {"op": 1}, 400, "error decoding patch"),
         (MERGE, [], 400, "error decoding patch"),
         (MERGE, b"{bad", 400, "error decoding patch"),

@@ -54,24 +54,6 @@ def copy(value: Any) -> Any:
     return decode(json.dumps(value).encode())
 
 
-def json_equal(one: Any, other: Any) -> bool:
-    """Return whether two JSON values are equal. Unlike in Python, 1 does not equal true, and 0 does not equal false."""
-    pending = [(one, other)]  # a loop, because recursion would fail for an object that is a few hundred levels deep
-    while pending:
-        left, right = pending.pop()
-        if isinstance(left, dict) and isinstance(right, dict):
-            if left.keys() != right.keys():
-                return False
-            pending += ((left[name], right[name]) for name in left)
-        elif isinstance(left, list) and isinstance(right, list):
-            if len(left) != len(right):
-                return False
-            pending += zip(left, right, strict=True)
-        elif isinstance(left, bool) != isinstance(right, bool) or left != right:
-            return False
-    return True
-
-
 def encode_custom(api_version: str, kind: str, obj: Mapping[str, Any]) -> bytes:
     """Encode a custom resource. The real server sorts all its keys alphabetically."""
     return encode({**obj, "apiVersion": api_version, "kind": kind}, sort=True)

@@ -15,6 +15,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from attrs import Factory, define, field, frozen
 
+from informer.codec.json_patch import json_equal
 from informer.core.resource import Resource
 from informer.testing.apiserver import api_errors, encoding, metadata_rules, patches
 from informer.testing.apiserver.api_errors import Cause, StatusError
@@ -243,7 +244,7 @@ class Objects:
         self._prepare_update(served, key[1], before, new)
         entries = _managed_fields(before, new, options)
         new["metadata"]["managedFields"] = entries
-        if encoding.json_equal(_content(served, new), _content(served, before)):
+        if json_equal(_content(served, new), _content(served, before)):
             return old
         if entries:
             owners = Ownership.read(entries, built_in=served.built_in is not None)
@@ -305,7 +306,7 @@ class Objects:
         new = self._replaced(served, before, merged, options)
         self._prepare_update(served, key[1], before, new)
         new["metadata"]["managedFields"] = owners.entries()
-        if encoding.json_equal(_content(served, new), _content(served, before)):
+        if json_equal(_content(served, new), _content(served, before)):
             return False, old
         return False, self._replace(served, key, new, options)
 
@@ -512,7 +513,7 @@ class Objects:
         new["metadata"] = {name: before["metadata"][name] for name in _SERVER_SET if name in before["metadata"]} | meta
         new["metadata"].pop("generation", None)
         if served.counts_generations:
-            changed = not encoding.json_equal(_spec(new), _spec(before))
+            changed = not json_equal(_spec(new), _spec(before))
             new["metadata"]["generation"] = before["metadata"].get("generation", 0) + changed
 
     @staticmethod
