@@ -8,6 +8,7 @@ import json
 import pytest
 import pytest_asyncio
 
+from informer import ApiError, KubeObject
 from informer.resources import DEPLOYMENTS
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, once, operating, owners, website
@@ -78,3 +79,16 @@ async def test_status_table(server, call, ports):
 
     await once(server, reconcile)
     assert server.objects(WEBSITES)[0]["status"]["ports"] == json.loads(ports.strip("`"))
+
+
+async def test_remove_taint(server):
+    """When the taints have changed since the Node was read, the page's function should raise and remove no other one."""
+    a, b, c = ({"key": key, "effect": "NoSchedule"} for key in "abc")
+    stale = KubeObject.parse(
+        json.dumps(server.create(NODES, {"metadata": {"name": "n"}, "spec": {"taints": [a, b, c]}})).encode()
+    )
+    remove_taint = program("writes", "remove_taint")["remove_taint"]
+    await once(server, lambda _, context: remove_taint(stale, context, "a"))
+    with pytest.raises(ApiError, match=r"422.*operations\[0\]"):
+        await once(server, lambda _, context: remove_taint(stale, context, "b"))
+    assert server.objects(NODES)[0]["spec"]["taints"] == [b, c]

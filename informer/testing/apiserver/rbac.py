@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from informer.testing.apiserver.requests import RecordedRequest
 
@@ -70,7 +70,7 @@ def _for_owner_references(
         if request.status not in {200, 201} or request.subresource:
             continue
         try:
-            references = json.loads(request.body)["metadata"]["ownerReferences"] or []
+            references = _owner_references(json.loads(request.body))
         except (ValueError, LookupError, TypeError):
             continue
         for reference in references:
@@ -85,3 +85,17 @@ def _for_owner_references(
             changes_owners = request.verb == "patch" and created_with.get(request.path) != owners
         if owners and changes_owners:
             yield request.group, request.plural, "delete"
+
+
+def _owner_references(body: Any) -> list[Any]:
+    """Return the owner references in an object, in a merge patch, or among the values of a JSON Patch."""
+    if not isinstance(body, list):
+        return body["metadata"]["ownerReferences"] or []
+    references: list[Any] = []
+    for operation in body:
+        if operation["op"] == "test" or not operation["path"].startswith("/metadata/ownerReferences"):
+            continue
+        value = operation.get("value")
+        # An edit or a removal does not show its reference. An empty one stands for it, since the owners do change.
+        references += value if isinstance(value, list) else [value if isinstance(value, dict) else {}]
+    return references

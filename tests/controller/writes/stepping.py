@@ -71,10 +71,16 @@ def describe(requests: list[Any]) -> str:
             continue
         name = "apply" if "force" in request.query else request.verb
         name = "peek" if "dryRun" in request.query else name
-        if "resourceVersion" in json.loads(request.body or b"{}").get("metadata", {}):
+        if _has_precondition(json.loads(request.body or b"{}")):
             name += "!"
         names.append(name if 200 <= (request.status or 0) < 300 else f"{name} {request.status}")
     return ", ".join(names)
+
+
+def _has_precondition(body: Any) -> bool:
+    if isinstance(body, list):
+        return any(operation["path"] == "/metadata/resourceVersion" for operation in body)
+    return "resourceVersion" in body.get("metadata", {})
 
 
 def is_write(request: Any) -> bool:

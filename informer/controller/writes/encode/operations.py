@@ -1,0 +1,101 @@
+"""Encode and validate the operations of a JSON Patch, and find the fields that they touch."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from attrs import frozen
+
+from informer.codec.json_patch import Operation, Steps, steps_of
+from informer.controller.writes.encode.body import encode_values
+from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.core.resource import Resource
+
+# The members that each operation needs besides `op`. The server would take a missing or misspelled `value` for null.
+_MEMBERS = {
+    "add": ("path", "value"),
+    "remove": ("path",),
+    "replace": ("path", "value"),
+    "move": ("path", "from"),
+    "copy": ("path", "from"),
+    "test": ("path", "value"),
+}
+
+
+@frozen
+class Operations:
+    """A valid JSON Patch.
+
+    Attributes:
+        items: The operations, with only JSON types in them.
+        written: The paths at which the operations set or remove a value.
+        mentioned: All paths in the operations, including those that are only read.
+    """
+
+    items: Sequence[Operation]
+    written: Sequence[Steps]
+    mentioned: Sequence[Steps]
+
+    @property
+    def without_tests(self) -> list[Operation]:
+        """The operations that change something."""
+        return [one for one in self.items if one["op"] != "test"]
+
+    @property
+    def has_tests(self) -> bool:
+        """Whether there is a `test` operation."""
+        return any(one["op"] == "test" for one in self.items)
+
+    def may_write(self, field: Steps) -> bool:
+        """Return whether an operation writes a field, a part of it, or something that contains it."""
+        return any(_overlap(path, field) for path in self.written)
+
+    def may_depend_on(self, field: Steps) -> bool:
+        """Return whether an operation reads or writes a field, a part of it, or something that contains it."""
+        return any(_overlap(path, field) for path in self.mentioned)
+
+
+def encode_operations(reconcile: ReconcileWriter, resource: Resource, given: object) -> Operations:
+    """Return a validated deep copy of the caller's operations.
+
+    Raises:
+        TypeError: They are not a list of dicts, or a value has no JSON form.
+        ValueError: An operation is unknown or incomplete, or a path is not a JSON pointer.
+    """
+    if not isinstance(given, Sequence) or isinstance(given, str | bytes):
+        raise TypeError(
+            f"json_patch takes a list of operations, not a {type(given).__name__}. For a merge patch, call patch_object"
+        )
+    for number, operation in enumerate(given):
+        _validate(f"operations[{number}]", operation)
+    items = encode_values(reconcile, resource, {"operations": list(given)})["operations"]
+
+    written = [steps_of(one["path"]) for one in items if one["op"] != "test"]
+    written += [steps_of(one["from"]) for one in items if one["op"] == "move"]
+    read = [steps_of(one["path"]) for one in items if one["op"] == "test"]
+    read += [steps_of(one["from"]) for one in items if one["op"] == "copy"]
+    return Operations(items, written, mentioned=written + read)
+
+
+def _validate(name: str, operation: Any) -> None:
+    if not isinstance(operation, Mapping):
+        raise TypeError(f'{name} must be a dict such as {{"op": "add", …}}, not a {type(operation).__name__}')
+    op = operation.get("op")
+    if not isinstance(op, str) or op not in _MEMBERS:
+        raise ValueError(f'{name} needs an "op" that is one of {", ".join(_MEMBERS)}')
+    for member in _MEMBERS[op]:
+        if member not in operation:
+            raise ValueError(f'{name} lacks "{member}", which the operation "{op}" needs')
+        if member != "value" and not _is_pointer(operation[member]):
+            raise ValueError(
+                f'"{member}" of {name} must be a JSON pointer such as "/spec/ports/0", not {operation[member]!r:.100}'
+            )
+
+
+def _is_pointer(value: object) -> bool:
+    return isinstance(value, str) and value[:1] in {"", "/"}
+
+
+def _overlap(one: Steps, other: Steps) -> bool:
+    return one[: len(other)] == other[: len(one)]
