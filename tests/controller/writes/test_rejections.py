@@ -50,7 +50,9 @@ async def test_a_proxy_answers_a_status_patch(server):
     [
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate"}, True),
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate", "rollingUpdate": {}}, False),
-        ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, False),
+        ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, True),
+        ("spec.strategy.rollingUpdate", "FieldValueRequired", {"type": "Recreate"}, False),
+        ("spec.selector", "FieldValueInvalid", {"type": "Recreate"}, False),
         ("spec.containers[0].probe.exec", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.type.Update", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.other", "FieldValueForbidden", {"type": "Recreate"}, False),
@@ -59,9 +61,9 @@ async def test_a_proxy_answers_a_status_patch(server):
 )
 async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
     """When the server forbids a field that nobody owns and the body lacks, the error should name the patch that removes it."""
-    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
+    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {"f:selector": {}}}}
     metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
-    live = {"metadata": metadata, "spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
+    live = {"metadata": metadata, "spec": {"selector": {}, "strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
     causes = [
         {"field": "spec.size", "reason": "FieldValueInvalid"},
         {"field": field, "reason": reason, "message": "may not be specified"},
