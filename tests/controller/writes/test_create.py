@@ -268,14 +268,42 @@ async def test_a_rejection_between_two_retries(server):
     assert len(names(server)) == 1
 
 
-async def test_a_name_collision(server):
-    """When a newly generated name is taken, it should not return a stranger's object, and the retry should use another name."""
-    server.faults.add(CREATE, stored_despite(server, faults.status_answer(409, "AlreadyExists", "exists")))
+@pytest.mark.parametrize("retry_after", [None, 1])
+@pytest.mark.parametrize("collisions", [1, 7, 8])
+async def test_a_name_collision(server, collisions, retry_after):
+    """When a newly generated name is taken, it should try up to eight names, and never return a stranger's object."""
+    taken = faults.status_answer(409, "AlreadyExists", "exists", retry_after=retry_after)
+    server.faults.add(CREATE, stored_despite(server, taken), times=collisions)
     async with stepping(server) as step:
-        with pytest.raises(ApiError, match="AlreadyExists"):
+        (made,) = await asyncio.gather(step(creating()), return_exceptions=True)
+    sent = [json.loads(one.body)["metadata"]["name"] for one in server.requests if CREATE(one)]
+    assert len(sent) == len(set(sent)) == min(collisions + 1, 8)
+    assert made.reason == "AlreadyExists" if collisions == 8 else made.name == sent[-1]
+
+
+async def test_an_unknown_outcome_after_a_collision(server):
+    """When the request for the second name is stored without a response, the retry should return that object."""
+    server.faults.add(CREATE, faults.status_answer(409, "AlreadyExists", "exists"))
+    server.faults.add(CREATE, stored_despite(server, BROKEN))
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="500"):
             await step(creating())
-        await step(creating())
-    assert len(names(server)) == 2
+        assert [(await step(creating())).name] == names(server)
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"), [(409, "AlreadyExists"), (403, "Forbidden"), (404, ""), (422, "Invalid")]
+)
+async def test_a_retry_after_that_cannot_help(server, status, reason):
+    """When a final rejection has a Retry-After, neither the call nor the next reconcile should wait for it."""
+    server.faults.add(CREATE, faults.status_answer(status, reason, "no", retry_after=20), times=None)
+    start = asyncio.get_running_loop().time()
+    async with stepping(server) as step:
+        for _ in range(2):
+            with pytest.raises(ApiError, match=str(status)):
+                await step(creating(config_map(generateName="c-")))
+            assert step.requests == f"create {status}"
+    assert asyncio.get_running_loop().time() - start < 20
 
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])

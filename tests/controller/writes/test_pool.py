@@ -1,0 +1,174 @@
+"""Which repeated creates are replacements, and which are slowed down. The operator is the program of howto/create.md."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+from eviction import Requeue
+from informer.resources import PODS
+from informer.testing import StatusError, match
+from tests.controller.managing import Calls
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, website
+from tests.controller.writes.stepping import after_writes, warnings
+from tests.docs.pages import program
+
+pytestmark = pytest.mark.long
+
+GENERATED = {"metadata": {"generateName": "c-"}}
+
+
+@asynccontextmanager
+async def pool_of(server, workers):
+    server.add_resource(PODS)
+    server.create(WEBSITES, website(workers=workers))
+    add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
+    async with operating(server, Calls(), lambda manager, _: add_worker_controller(manager), name="idle"):
+        yield
+
+
+def living(server, resource=PODS):
+    """Return the names of the objects that are not terminating, oldest first."""
+    found = [one["metadata"] for one in server.objects(resource) if "deletionTimestamp" not in one["metadata"]]
+    return [one["name"] for one in sorted(found, key=lambda one: int(one["resourceVersion"]))]
+
+
+def creates(server):
+    return sum(one.verb == "create" and one.plural != "events" for one in server.requests)
+
+
+def end(server, name, how):
+    with suppress(StatusError):
+        if how == "fails":
+            server.patch(PODS, name, {"status": {"phase": "Failed"}}, namespace="shop")
+            return
+        if how == "terminates":
+            server.patch(PODS, name, {"metadata": {"finalizers": ["a.test/slow"]}}, namespace="shop")
+        server.delete(PODS, name, namespace="shop")
+
+
+@pytest.mark.parametrize(
+    ("workers", "victims", "how"),
+    [
+        (20, "oldest", "is deleted"),
+        (5, "newest", "is deleted"),
+        (1, "oldest", "is deleted"),
+        (5, "any three", "is deleted"),
+        (5, "oldest", "terminates"),
+        (5, "any three", "fails"),
+    ],
+)
+async def test_losing_healthy_workers(server, caplog, workers, victims, how):
+    """When workers end every five seconds, each should be replaced at once, without a warning."""
+    rng = random.Random(0)
+    async with pool_of(server, workers):
+        await asyncio.sleep(5)
+        for _ in range(15):
+            names = living(server)
+            for name in rng.sample(names, 3) if victims == "any three" else [names[0 if victims == "oldest" else -1]]:
+                end(server, name, how)
+                await asyncio.sleep(0.1)
+            await asyncio.sleep(1)
+            assert len(living(server)) == workers
+            await asyncio.sleep(4)
+    assert warnings(caplog) == []
+
+
+async def test_scaling_up_step_by_step(server, caplog):
+    """When the spec asks for one more worker every second, a worker that is lost next should be replaced at once."""
+    async with pool_of(server, 1):
+        for workers in range(2, 12):
+            await asyncio.sleep(1)
+            server.patch(WEBSITES, "a", {"spec": {"workers": workers}}, namespace="shop")
+        await asyncio.sleep(1)
+        end(server, living(server)[0], "is deleted")
+        await asyncio.sleep(1)
+        assert len(living(server)) == 11
+    assert warnings(caplog) == []
+
+
+def crash_new_pods(server, how, lifetimes):
+    """End each new pod after the next of these lifetimes, until the list is empty."""
+
+    def doom():
+        if lifetimes:
+            asyncio.get_running_loop().call_later(lifetimes.pop(), end, server, living(server)[-1], how)
+
+    after_writes(server, doom, verb="create", resource=PODS)
+
+
+@pytest.mark.parametrize("how", ["fails", "is deleted"])
+@pytest.mark.parametrize(("workers", "shortest", "longest"), [(1, 0, 0), (1, 2, 2), (5, 0.1, 2)])
+async def test_a_crash_loop(server, caplog, how, workers, shortest, longest):
+    """When workers die at once, even at different moments, their replacements should be slowed down."""
+    rng = random.Random(0)
+    crash_new_pods(server, how, [rng.uniform(shortest, longest) for _ in range(1000)])
+    async with pool_of(server, workers):
+        await asyncio.sleep(120)
+        before = creates(server)
+        await asyncio.sleep(180)
+    assert creates(server) - before <= 3 * workers
+    (text,) = warnings(caplog)
+    assert "each reconcile creates another" in text
+
+
+async def test_recovering_from_a_crash_loop(server):
+    """When a crash loop is over, the backoff should end although a healthy worker is deleted every ten seconds."""
+    lifetimes = [0.5] * 1000
+    crash_new_pods(server, "fails", lifetimes)
+    async with pool_of(server, 8):
+        await asyncio.sleep(120)
+        lifetimes.clear()
+        await asyncio.sleep(60)
+        for _ in range(12):
+            end(server, living(server)[0], "is deleted")
+            await asyncio.sleep(10)
+        assert len(living(server)) == 8
+
+
+@pytest.mark.parametrize("cache", ["cached", "not selected", "none", "lagging", "others are deleted"])
+async def test_a_function_that_never_counts(server, caplog, cache):
+    """When a periodic reconcile always creates, it should be slowed down whatever the cache shows."""
+    server.create(WEBSITES, website())
+    setup = {"not selected": owning(label_selector="a=b"), "none": lambda *_: None}.get(cache, owning())
+    if cache == "lagging":
+        server.faults.add(match("watch", CONFIG_MAPS), _without_events, times=None)
+    for number in range(60 if cache == "others are deleted" else 0):
+        server.create(CONFIG_MAPS, config_map(f"c-{number:05}", namespace="shop"))
+
+    async def reconcile(_, context):
+        if cache == "others are deleted":
+            server.delete(CONFIG_MAPS, living(server, CONFIG_MAPS)[0], namespace="shop")
+        await context.create(CONFIG_MAPS, GENERATED)
+        return Requeue.after(5)
+
+    async with operating(server, reconcile, setup):
+        await asyncio.sleep(300)
+    assert creates(server) <= 15
+    assert sum("each reconcile creates another" in text for text in warnings(caplog)) == 1
+
+
+async def _without_events(exchange, proceed):
+    async def drop(_data, _send):
+        pass
+
+    exchange.filters.append(drop)
+    await proceed()
+
+
+async def test_a_fixed_name(server, caplog):
+    """When an object with a fixed name is deleted every five seconds, it should be replaced at once."""
+    server.create(WEBSITES, website())
+
+    async def reconcile(_, context):
+        if not living(server, CONFIG_MAPS):
+            await context.create(CONFIG_MAPS, config_map())
+
+    async with operating(server, reconcile, owning()):
+        for _ in range(15):
+            await asyncio.sleep(5)
+            server.delete(CONFIG_MAPS, "c", namespace="shop")
+    assert (creates(server) >= 15, warnings(caplog)) == (True, [])
