@@ -1,0 +1,143 @@
+"""The classes of the Kubernetes clients, on generated objects. Each client's own deserializer is the judge."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import json
+import random
+import re
+from functools import cache
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from informer.models.reader import Reader
+from tests.models.reading import THINGS, named, thing
+
+# Between them, these have every attribute that a client stores under another name, such as `_exec` and `_from`.
+KINDS = ["V1Pod", "V1NetworkPolicy", "V1CustomResourceDefinition", "V1Status", "V1Secret", "V1Node", "V1Service"]
+SCALARS = {
+    "str": ["", "a", "null", 'quote " and é😀'],
+    "int": [0, -1, 2**40],
+    "float": [0.5, -3.0],
+    "bool": [True, False],
+    "datetime": ["2030-01-31T12:00:00Z", "2030-01-31T12:00:00.250000Z"],
+    "bytes": ["", "aGk="],
+    "bytearray": ["", "aGk="],
+    "object": [{}, {"a": [1, "b"]}],
+    "IntOrString": [80, "http"],
+}
+PORTS = {"port", "target_port"}  # `openapi_types` calls their type "object"
+
+
+def client_of(package: str) -> Any:
+    pytest.importorskip(package)
+    return importlib.import_module(f"{package}.client")
+
+
+@cache
+def deserializer(package: str) -> Any:
+    with patch(f"{package}.client.rest.RESTClientObject"):  # it sends nothing
+        return client_of(package).ApiClient()
+
+
+def deserialize(package: str, kind: str, value: Any) -> Any:
+    api, text = deserializer(package), json.dumps(value)
+    if hasattr(api, "response_deserialize"):  # version 37 of the official client
+        return api.deserialize(text, kind, "application/json")
+    return api.deserialize(SimpleNamespace(data=text), kind)
+
+
+@cache
+def is_required(cls: Any, name: str) -> bool:
+    if hasattr(cls, "model_fields"):
+        return name in cls.model_fields and cls.model_fields[name].is_required()
+    return "must not be `None`" in inspect.getsource(getattr(cls, name).fset)
+
+
+def generate(client: Any, type_name: str, rng: random.Random, depth: int = 0) -> Any:
+    """Return JSON for a type in `openapi_types`, with some optional fields left out."""
+    if match := re.fullmatch(r"[Ll]ist\[(.*)\]", type_name):
+        return [generate(client, match[1], rng, depth) for _ in range(rng.randrange(3))]
+    if match := re.fullmatch(r"[Dd]ict[\[(]str, (.*)[\])]", type_name):
+        return {key: generate(client, match[1], rng, depth) for key in rng.sample(["a", "b/c"], rng.randrange(3))}
+    if match := re.fullmatch(r"Optional\[(.*)\]", type_name):
+        return generate(client, match[1], rng, depth)
+    if type_name in SCALARS:
+        return rng.choice(SCALARS[type_name])
+    cls = getattr(client, type_name)
+    names = [name for name in cls.openapi_types if is_required(cls, name) or rng.random() < 0.9 - depth * 0.12]
+    types = cls.openapi_types | {name: "IntOrString" for name in PORTS if cls.openapi_types.get(name) == "object"}
+    return {cls.attribute_map[name]: generate(client, types[name], rng, depth + 1) for name in names}
+
+
+def state(value: Any) -> Any:
+    """Return everything that an instance stores, in order. `==` compares less."""
+    if isinstance(value, list):
+        return [state(item) for item in value]
+    if isinstance(value, dict):
+        return [(key, state(item)) for key, item in value.items() if key != "local_vars_configuration"]
+    if hasattr(value, "model_fields_set"):
+        return type(value), state(vars(value)), value.model_fields_set, value.model_extra
+    if hasattr(value, "openapi_types"):
+        return type(value), state(vars(value))
+    return type(value), value
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("package", ["kubernetes", "kubernetes.aio", "kubernetes_asyncio"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_client_reads_the_same(package, kind):
+    """When an object is read into a client's class, the instance should be what that client's deserializer returns."""
+    client = client_of(package)
+    reader = Reader(getattr(client, kind), THINGS)
+    for seed in range(10):
+        value = generate(client, kind, random.Random(seed))
+        assert state(reader.read(thing(value))) == state(deserialize(package, kind, value)), seed
+
+
+@pytest.fixture
+def official():
+    client = client_of("kubernetes")
+    if not hasattr(client.V1Probe, "model_construct"):
+        pytest.skip("the official client's classes are pydantic models from version 37 on")
+    return client
+
+
+@pytest.mark.long
+def test_instances_share_nothing(official):
+    """When one instance is changed, other instances and later ones should not be."""
+    reader = Reader(official.V1Probe, THINGS)
+    first, second = (reader.read(thing({"exec": {"command": ["true"]}})) for _ in range(2))
+    first.period_seconds = 5
+    first.model_fields_set.clear()
+    for other in (second, reader.read(thing({}))):
+        assert other.period_seconds is None
+        assert other.model_fields_set == official.V1Probe.model_fields.keys()
+
+
+@pytest.mark.long
+def test_a_subclass_keeps_its_own_state(official):
+    """When a subclass adds a default or a `model_post_init`, each instance should get its own."""
+
+    class Noted(official.V1ContainerPort):
+        notes: list[str] = []  # noqa: RUF012 - pydantic copies it
+
+    class Doubled(official.V1ContainerPort):
+        def model_post_init(self, _):
+            self.host_port = self.container_port * 2
+
+    reader = Reader(Noted, THINGS)
+    reader.read(thing({})).notes.append("seen")
+    later = reader.read(thing({}))
+    assert (later.notes, later.container_port) == ([], None)
+    assert Reader(Doubled, THINGS).read(thing({"containerPort": 40})).host_port == 80
+
+
+@pytest.mark.long
+def test_a_problem_names_the_key(official):
+    """When a field that the client stores under another name is invalid, the problem should have the JSON key."""
+    assert named(official.V1Probe, {"exec": {"command": "true"}}) == [("exec.command", '"true"')]
