@@ -15,12 +15,14 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
+import informer
 from tests import controlplane
-from tests.bench import chart, report
-from tests.bench.measure import Bursts
+from tests.bench import chart, models, report
+from tests.bench.process import Bursts
 from tests.bench.rows import (
     CLUSTER,
     COUNTED,
+    IN_THREAD,
     KEYS,
     LARGE_OBJECTS,
     MANY_OBJECTS,
@@ -32,6 +34,7 @@ from tests.bench.rows import (
     READS,
     TABLE,
     Row,
+    busy,
 )
 from tests.bench.runs import LeftOutError, compare, measure, once, serving
 
@@ -49,13 +52,13 @@ def main() -> None:
         results[part] = {"machine": before | {"load_after": round(os.getloadavg()[0], 1)}, **found}
         options.out.mkdir(parents=True, exist_ok=True)
         file.write_text(json.dumps(results, indent=1) + "\n")
-    table = report.document(results)
     page = options.out / PAGE
     if page.exists():
-        page.write_text(report.put_into(page.read_text(), table))
+        for name, table in report.page_tables(results).items():
+            page.write_text(report.put_into(page.read_text(), table, name))
     if results.keys() & {"real", "table"}:
         (options.out / CHART).write_text(chart.draw(results))
-    print(table)
+    print(report.document(results))
 
 
 def _part(rows: Sequence[Row], objects: int, bursts: Bursts, runs: int, real: Sequence[str] = ()) -> dict[str, Any]:
@@ -72,7 +75,14 @@ def _real(options: argparse.Namespace) -> dict[str, Any]:
             directory = stack.enter_context(controlplane.scratch_directory())
             kubeconfig = controlplane.start(directory, controllers=False)
             cluster = [f"{kubeconfig}", f"http://127.0.0.1:{int((directory / 'etcd.port').read_text())}"]
-        return _part(PAIRS, options.objects, _bursts(options, QUIET, *RATES), options.runs, cluster)
+        return _part(PAIRS, options.objects or 5_000, _bursts(options, QUIET, *RATES), options.runs, cluster)
+
+
+def _blocking(options: argparse.Namespace) -> dict[str, Any]:
+    rows = [*IN_THREAD, *map(busy, IN_THREAD)]
+    part = _part(rows, options.objects or 5_000, [[QUIET, QUIET]], options.runs)  # one second of events
+    # With one pod, the memory and the CPU time of a process are those of its imports and its connection.
+    return part | {"one_pod": compare(IN_THREAD, 1, [], options.runs), "kubernetes": version("kubernetes")}
 
 
 def _instructions(_: argparse.Namespace) -> dict[str, Any]:
@@ -105,12 +115,14 @@ def _calls(options: argparse.Namespace) -> dict[str, Any]:
 
 PARTS: dict[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "real": _real,
-    "table": lambda options: _part(TABLE, options.objects, _bursts(options, *RATES), options.runs),
+    "blocking": _blocking,
+    "models": lambda options: models.measure(options.objects or 100),
+    "table": lambda options: _part(TABLE, options.objects or 10_000, _bursts(options, *RATES), options.runs),
     "instructions": _instructions,
-    "others": lambda options: _part(OTHERS, options.objects, _bursts(options, RATES[0]), 1),
+    "others": lambda options: _part(OTHERS, options.objects or 10_000, _bursts(options, RATES[0]), 1),
     "calls": _calls,
-    "large": lambda options: _part(LARGE_OBJECTS, 1_000, [], options.runs),
-    "many": lambda options: _part(MANY_OBJECTS, 100_000, [], options.runs),
+    "large": lambda options: _part(LARGE_OBJECTS, options.objects or 1_000, [], options.runs),
+    "many": lambda options: _part(MANY_OBJECTS, options.objects or 100_000, [], options.runs),
     "cluster": lambda options: _part(CLUSTER, options.cluster, [], options.runs),
 }
 
@@ -123,8 +135,8 @@ def _options() -> argparse.Namespace:
         "--part",
         action="append",
         choices=PARTS,
-        help="may be repeated: a real server; all rows on a generated one (the default); their instructions; other rows; single calls;"
-        " the peak of large objects, and of many; a large cluster, which takes 3 GB",
+        help="may be repeated: a real server; programs without an event loop; models; all rows on a generated server (the default);"
+        " their instructions; other rows; single calls; the peak of large objects, and of many; a large cluster, which takes 3 GB",
     )
     parser.add_argument(
         "--real",
@@ -132,7 +144,7 @@ def _options() -> argparse.Namespace:
         metavar=("KUBECONFIG", "ETCD_URL"),
         help="an empty cluster that you throw away afterwards; default: a new one",
     )
-    parser.add_argument("--objects", type=int, default=10_000, help="default: 10,000")
+    parser.add_argument("--objects", type=int, help="default: a number that suits each part")
     parser.add_argument("--seconds", type=float, default=3.0, help="of events at each rate; default: 3")
     parser.add_argument("--runs", type=int, default=3, help="of each row; default: 3")
     parser.add_argument("--cluster", type=int, default=500_000, help="objects of the large cluster; default: 500,000")
@@ -150,6 +162,7 @@ def _machine() -> dict[str, Any]:
     models = [line.partition(": ")[2] for line in info.read_text().splitlines() if line.startswith("model name")]
     packages = ("kubernetes-asyncio", "aiohttp", "msgspec", "attrs")
     return {
+        "release": informer.__version__,
         "processor": models[0] if models else platform.machine(),
         "cores": os.cpu_count(),
         "python": platform.python_version(),

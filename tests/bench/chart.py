@@ -13,7 +13,7 @@ Bar: TypeAlias = tuple[str, float, Literal["ours", "peer"], str]
 _WIDTH, _LABELS, _LINE = 760, 190, 24
 _HEAD = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" role="img" aria-labelledby="t" \
 font-family="system-ui, sans-serif" font-size="13">
-  <title id="t">CPU time and memory of an informer, beside client-go</title>
+  <title id="t">CPU time and memory of an informer, compared with client-go</title>
   <style>
     text {{ fill: #808790; dominant-baseline: middle; }}
     .title {{ font-weight: 600; }}
@@ -24,10 +24,9 @@ font-family="system-ui, sans-serif" font-size="13">
 """
 # The rows of the table that are compared, and what each is called here.
 _COMPARED: Sequence[tuple[str, str, Literal["ours", "peer"]]] = (
-    ("custom resources: informer, two checks", "custom resources, checked", "ours"),
+    ("custom resources: informer, two checks", "custom resources", "ours"),
     ("custom resources: client-go, dynamic", "client-go, dynamic", "peer"),
     ("pods: informer", "pods", "ours"),
-    ("pods: informer on uvloop", "pods, on uvloop", "ours"),
     ("pods: client-go, typed, protobuf", "client-go, typed, protobuf", "peer"),
 )
 
@@ -65,10 +64,10 @@ def _groups(results: dict[str, Any]) -> Iterator[tuple[str, str, Sequence[Bar]]]
                     label,
                     costs["cpu_us"],
                     kind,
-                    f"{shortfall(costs, rate)}, delay {delay(costs)} ms" if delay(costs) else "",
+                    shortfall(costs, rate) + (f", latency {delay(costs)} ms" if delay(costs) else ""),
                 )
             )
-        yield f"CPU per event at {rate:,} a second (delay: median / 99th percentile)", "µs", bars
+        yield f"CPU per event at {rate:,} per second (latency: median / 99th percentile)", "µs", bars
     yield (
         "Memory per object",
         "kB",

@@ -10,10 +10,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 from typing import Any
 
-from tests.bench.report import put_into
 from tests.bench.runs import ROOT, serving
 
 _LIST = "failed to list *v1.Workload: "
@@ -84,9 +82,5 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.bench.diagnosis", description=__doc__)
     parser.add_argument("--objects", type=int, default=100_000, help="default: 100,000")
     parser.add_argument("--megabytes", type=int, default=1000, help="of the log; default: 1,000")
-    parser.add_argument("--out", type=Path, help="docs for the page")
     options = parser.parse_args()
-    table = measure(options.objects, options.megabytes)
-    if options.out and (page := options.out / "performance.md").exists():
-        page.write_text(put_into(page.read_text(), table, "diagnosis"))
-    print(table)
+    print(measure(options.objects, options.megabytes))

@@ -22,7 +22,7 @@ import eviction
 import informer
 from informer.testing.eviction import BUDGETS
 from tests import controlplane
-from tests.bench.report import put_into
+from tests.bench.report import put_into, table
 from tests.real.clusters import Cluster, cluster_of
 from tests.real.draining import Pool, record
 
@@ -49,11 +49,11 @@ class Scene:
 
 
 SCENES = [
-    Scene("one node, 6 pods, `maxUnavailable: 1`", 1, 6, 1),
-    Scene("six nodes, 12 pods, one such budget", 6, 12, 1),
-    Scene("one node, 110 pods, no budget", 1, 110),
-    Scene("10 pods, budget closed for 42 s: time after it opens", 1, 10, 0, 42),
-    Scene("3 virtual machines, which the request migrates in 3 s", 1, 3, migration_seconds=3),
+    Scene("1 node, 6 pods, `maxUnavailable: 1`", 1, 6, 1),
+    Scene("6 nodes, 12 pods, `maxUnavailable: 1`", 6, 12, 1),
+    Scene("1 node, 110 pods, no PDB", 1, 110),
+    Scene("10 pods, counted from the end of a 42 s block by their PDB", 1, 10, 0, 42),
+    Scene("3 virtual machines that migrate in 3 s when evicted", 1, 3, migration_seconds=3),
 ]
 
 
@@ -188,30 +188,25 @@ async def measure(kubeconfig: Path, part: str, nodes: int) -> dict[str, Any]:
     async with cluster_of(kubeconfig, core=True, package="kubernetes_asyncio") as cluster:
         versions = json.loads(await cluster.kubectl("version", "-o", "json"))
         about = "Kubernetes {serverVersion[gitVersion]}, kubectl {clientVersion[gitVersion]}".format(**versions)
-        machine = (
-            f"One run on {os.cpu_count()} cores, which the control plane shares; {about}; {time.strftime('%Y-%m-%d')}."
-        )
+        machine = f"One run; kube-informer {informer.__version__}, {about}, {time.strftime('%Y-%m-%d')}."
         if part == "fleet":
             return {"machine": machine, **await fleet(cluster, nodes)}
-        together = "Each command drains the first, second and fourth scene side by side."
-        return {"machine": f"{together} {machine}", "rows": await scenes(cluster)}
+        return {"machine": machine, "rows": await scenes(cluster)}
+
+
+def comparison(scenes: dict[str, Any]) -> str:
+    """Return the manual's table."""
+    heads = ["", "`drain`, s", "kubectl, s", "PDB's minimum, s", "Rejected evictions, `drain` / kubectl"]
+    lines = []
+    for row in scenes["rows"]:
+        we, theirs = row["ours"], row["kubectl"]
+        seconds = [f"{we['seconds']:.1f}", f"{theirs['seconds']:.1f}", f"{row['limit'] or ''}"]
+        lines.append([row["scene"], *seconds, f"{we['refused']} / {theirs['refused']}"])
+    return table(heads, lines, scenes["machine"])
 
 
 def document(results: dict[str, Any]) -> str:
-    lines = []
-    if scenes := results.get("scenes"):
-        lines += [
-            "| seconds / refused evictions | `kubectl drain` | `drain` | × kubectl | budget's limit | load average |"
-        ]
-        lines += ["| --- | --: | --: | --: | --: | --: |"]
-        for row in scenes["rows"]:
-            theirs, we = row["kubectl"], row["ours"]
-            cells = " | ".join(f"{one['seconds']:.1f} / {one['refused']}" for one in (theirs, we))
-            ratio = we["seconds"] / theirs["seconds"]
-            lines += [
-                f"| {row['scene']} | {cells} | {ratio:.2f} | {row['limit'] or ''} | {theirs['load']}, {we['load']} |"
-            ]
-        lines += ["", scenes["machine"], ""]
+    lines = [comparison(results["scenes"]), ""] if "scenes" in results else []
     if large := results.get("fleet"):
         head = "| {nodes} nodes, {pods:,} pods, {budgets} budgets | seconds | evicted | refused | requests | CPU seconds | load average |"
         lines += [head.format(**large), "| --- | --: | --: | --: | --: | --: | --: |"]
@@ -238,14 +233,14 @@ def run(out: Path, parts: list[str], nodes: int = 100) -> None:
             results[part] = asyncio.run(measure(kubeconfig, part, nodes))
         print(f"{part}: measured in {time.monotonic() - began:.0f} s", flush=True)
         file.write_text(json.dumps(results, indent=1) + "\n")
-    if page.exists():
-        page.write_text(put_into(page.read_text(), document(results), "drains"))
+    if page.exists() and "scenes" in results:
+        page.write_text(put_into(page.read_text(), comparison(results["scenes"]), "drains"))
     print(document(results))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="python -m tests.bench.drain", description=__doc__)
-    parser.add_argument("--part", action="append", choices=["scenes", "fleet"], help="default: both")
+    parser.add_argument("--part", action="append", choices=["scenes", "fleet"], help="default: scenes")
     parser.add_argument("--nodes", type=int, default=100, choices=range(10, 501, 10), metavar="N", help="of the fleet")
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="docs for the page")
     parser.add_argument("--if-possible", action="store_true", help="exit with 0 if no cluster can be started")
@@ -254,4 +249,4 @@ if __name__ == "__main__":
         controlplane.find_programs()
     except controlplane.MissingProgramError as why:
         parser.exit(0 if options.if_possible else 2, f"Drains are not measured: {why}.\n")
-    run(options.out, options.part or ["scenes", "fleet"], options.nodes)
+    run(options.out, options.part or ["scenes"], options.nodes)

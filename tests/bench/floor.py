@@ -9,8 +9,9 @@ from typing import Any
 
 import yaml
 
-from tests.bench.measure import Bursts, begin, bring_updates
+from tests.bench.measure import begin
 from tests.bench.objects import FIRST_VERSION
+from tests.bench.process import Bursts, bring_updates
 
 
 async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts, *, path: str) -> dict[str, Any]:

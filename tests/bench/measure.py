@@ -6,33 +6,17 @@ import asyncio
 import gc
 import os
 import re
-import resource
 import subprocess
 import time
-from collections.abc import Coroutine, Sequence
-from http.client import HTTPConnection
+from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
+from tests.bench.process import cpu, resident
 from tests.hosts import HOSTS, closing_sockets
-
-Bursts = Sequence[Sequence[int]]
-"""The updates of a run, one burst after the other: how many a second, and how many in all."""
 
 COUNTING = "INFORMER_BENCH_COUNTING"
 """The environment variable that is set in a process under callgrind."""
-
-
-def cpu() -> float:
-    """User and system seconds of this process so far."""
-    used = resource.getrusage(resource.RUSAGE_SELF)
-    return used.ru_utime + used.ru_stime
-
-
-def resident() -> int:
-    """Bytes in memory now."""
-    return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
 
 
 def peak() -> int:
@@ -118,15 +102,6 @@ async def begin(*, turns: bool = True) -> Span:
     forget_peak()
     await asyncio.sleep(0)
     return Span(turns=turns)
-
-
-def bring_updates(go: str, rate: int, count: int) -> None:
-    """Ask the server for so many updates, at `rate` a second."""
-    url = urlsplit(go)
-    connection = HTTPConnection(url.netloc)  # urllib's openers cost as much as hundreds of events
-    connection.request("GET", f"{url.path}?rate={rate}&count={count}")
-    connection.getresponse().read()
-    connection.close()
 
 
 def run(work: Coroutine[Any, Any, dict[str, Any]], *, uvloop: bool = False) -> dict[str, Any]:

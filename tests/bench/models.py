@@ -1,18 +1,12 @@
-"""`python -m tests.bench.models [--out DIRECTORY]`: what a model costs, beside its own library's way to read the same bytes."""
+"""What a model costs, compared with the way in which its own library reads the same bytes."""
 
 from __future__ import annotations
 
-import argparse
 import gc
 import json
-import os
-import platform
-import time
 import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from importlib.metadata import version
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -24,7 +18,6 @@ from informer.models.reader import Reader
 from tests.bench import in_memory
 from tests.bench.objects import FIRST_VERSION, PODS
 from tests.bench.reads import per_call
-from tests.bench.report import put_into
 from tests.models.reading import REQUIRED, make
 
 
@@ -32,7 +25,6 @@ class Pair(NamedTuple):
     name: str
     model: type
     fill: Callable[[int, int], bytes]
-    peer: str
     read: Callable[[bytes], object]
 
 
@@ -67,20 +59,20 @@ def pairs() -> Iterator[Pair]:
         return api.deserialize(SimpleNamespace(data=raw), "V1Pod")
 
     pod = PODS.item.fill
-    yield Pair("`V1Pod` of kubernetes-asyncio", kubernetes_asyncio.client.V1Pod, pod, "the client", by_client)
+    yield Pair("`V1Pod` of kubernetes-asyncio", kubernetes_asyncio.client.V1Pod, pod, by_client)
     with suppress(ImportError):  # the official client brings pydantic
-        from kubernetes.aio.client import V1Pod
+        from kubernetes.client import V1Pod
 
         by_pydantic = ten_fields("pydantic").model_validate_json
-        yield Pair("`V1Pod` of the official client", V1Pod, pod, "the client", V1Pod.from_json)
-        yield Pair("attrs, ten fields", ten_fields("attrs"), pod, "pydantic", by_pydantic)
+        yield Pair("`V1Pod` of the official client", V1Pod, pod, V1Pod.from_json)
+        yield Pair("attrs, ten fields", ten_fields("attrs"), pod, by_pydantic)
         size = len(small_pod(0, FIRST_VERSION))
-        yield Pair(f"the same, of {size} bytes", ten_fields("attrs"), small_pod, "pydantic", by_pydantic)
-        yield Pair("pydantic, ten fields", ten_fields("pydantic"), pod, "pydantic", by_pydantic)
-        yield Pair(f"the same, of {size} bytes", ten_fields("pydantic"), small_pod, "pydantic", by_pydantic)
+        yield Pair(f"… of a pod of {size} bytes", ten_fields("attrs"), small_pod, by_pydantic)
+        yield Pair("pydantic, ten fields", ten_fields("pydantic"), pod, by_pydantic)
+        yield Pair(f"… of a pod of {size} bytes", ten_fields("pydantic"), small_pod, by_pydantic)
 
 
-def row(pair: Pair, objects: int) -> list[str]:
+def row(pair: Pair, objects: int) -> dict[str, Any]:
     reader, obj = Reader(pair.model, Resource.parse("pods.v1")), KubeObject.parse(pair.fill(0, FIRST_VERSION))
     calls = (lambda: reader(obj), lambda: pair.read(obj.raw))
     ours, theirs = map(min, zip(*[[per_call(call) for call in calls] for _ in range(5)], strict=True))  # in turns
@@ -90,27 +82,13 @@ def row(pair: Pair, objects: int) -> list[str]:
     theirs_kept = tracemalloc.get_traced_memory()[0] / len(kept)
     tracemalloc.stop()
     ours_kept = in_memory.bytes_kept(pair.fill, objects, model=pair.model)
-    times = [f"{ours:,.1f} ({ours / theirs:.2f} ×)", f"{theirs:,.1f} by {pair.peer}"]
-    return [pair.name, *times, f"{ours_kept:,.0f}", f"{theirs_kept:,.0f}"]
+    return {
+        "row": pair.name,
+        "ours": {"cpu_us": ours, "x_peer": ours / theirs, "bytes": ours_kept},
+        "peer": {"cpu_us": theirs, "bytes": theirs_kept},
+    }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m tests.bench.models", description=__doc__)
-    parser.add_argument("--objects", type=int, default=100, help="of which the memory is traced; default: 100")
-    parser.add_argument("--out", type=Path, help="docs for the page")
-    options = parser.parse_args()
-    load = os.getloadavg()[0]
-    rows = [["a pod of 5 kB as", "`model=`, µs", "beside, µs", "bytes kept", "beside"], ["---", *["--:"] * 4]]
-    rows += [row(pair, options.objects) for pair in pairs()]
-    table = "\n".join(f"| {' | '.join(cells)} |" for cells in rows)
-    text = (
-        f"{table}\n\n{os.cpu_count()} cores, load average {load:.1f};"
-        f" Python {platform.python_version()}, msgspec {version('msgspec')}; {time.strftime('%Y-%m-%d')}."
-    )
-    print(text)
-    if options.out and (page := options.out / "performance.md").exists():
-        page.write_text(put_into(page.read_text(), text, "models"))
-
-
-if __name__ == "__main__":
-    main()
+def measure(objects: int) -> dict[str, Any]:
+    """Measure each pair, and trace the memory of this many objects."""
+    return {"rows": [row(pair, objects) for pair in pairs()]}

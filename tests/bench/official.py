@@ -10,8 +10,9 @@ from kubernetes.client import CoreV1Api
 from kubernetes.config import new_client_from_config
 from kubernetes.informer import ADDED, MODIFIED, SharedInformer
 
-from tests.bench.measure import Bursts, begin, bring_updates
+from tests.bench.measure import begin
 from tests.bench.objects import FIRST_VERSION
+from tests.bench.process import Bursts, bring_updates
 
 
 async def measure(kubeconfig: str, go: str, objects: int, bursts: Bursts) -> dict[str, Any]:

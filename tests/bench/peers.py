@@ -38,7 +38,8 @@ def client_go(peer: Path, spec: dict[str, Any], environment: dict[str, str], sec
         )
         figures |= read(done.stdout + done.stderr, spec["objects"])
         if count:
-            figures[f"{rate}"] = figures.pop("events")
+            events = figures.pop("events")
+            figures[f"{rate}"] = events | {"rate": count / events["seconds"]}
     return figures
 
 

@@ -25,9 +25,9 @@ from informer import (
 )
 from informer.controller import Backoff, Context, Controller, WorkQueue
 from informer.controller._metrics import ControllerMetrics
-from tests.bench.measure import resident
 from tests.bench.objects import FIRST_VERSION, WORKLOADS, name, namespace
 from tests.bench.ours import CHECKS, PODS
+from tests.bench.process import resident
 
 
 def per_call(call: Callable[[], object], *, seconds: float = 0.2) -> float:

@@ -1,15 +1,20 @@
-"""The figures as tables in Markdown, for a terminal and for the documentation alike."""
+"""Formats the parts of `performance-results.json` as Markdown tables, for the terminal and for the manual."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-_SERVERS = {"real": "On a real API server", "table": "On the generated server"}
+from tests.bench.rows import IN_THREAD, PAIRS, busy
+
+Results = dict[str, Any]
+
+_COLUMNS = ("Custom resources", "client-go, dynamic", "Pods", "client-go, protobuf")  # of `PAIRS`
+_NOT_MEASURED = "not measured"
 
 
-def put_into(page: str, tables: str, name: str = "figures") -> str:
-    """Return a page with these tables between its two comments about them."""
+def put_into(page: str, tables: str, name: str) -> str:
+    """Return the page with these tables between the two comments that carry their name."""
     before, begin, rest = page.partition(f"<!-- {name} -->\n")
     _, end, after = rest.partition(f"<!-- end of the {name} -->")
     if not end:
@@ -17,74 +22,148 @@ def put_into(page: str, tables: str, name: str = "figures") -> str:
     return f"{before}{begin}\n{tables.strip()}\n\n{end}{after}"
 
 
-def document(results: dict[str, Any]) -> str:
-    """A table for each server, and one of the large lists."""
-    lines: list[str] = []
-    for name, title in _SERVERS.items():
-        if part := results.get(name):
-            rates = [rate for rate, _ in part["bursts"]]
-            heads = ["listed object, µs", "bytes kept"]
-            heads += [head for rate in rates for head in (f"event at {rate:,}/s, µs", "delay, ms")]
-            lines += _table(title, heads, [(row, _costs(row, rates)) for row in part["rows"]])
-            lines += [f"Medians of {part['runs']} runs with {part['objects']:,} objects. {_where(part['machine'])}", ""]
+def page_tables(results: Results) -> dict[str, str]:
+    """Return the manual's tables for which there are results, by the name of their place on the page."""
+    tables = {name: write(results[part]) for name, (part, write) in _PAGE_TABLES.items() if part in results}
     if parts := [results[name] for name in ("large", "many", "cluster") if name in results]:
-        heads = ["objects", "CPU, s", "kept, MB", "peak above that, MB", "in a relist, MB", "longest turn, ms"]
-        rows = [(row, _large(row, part["objects"])) for part in parts for row in part["rows"]]
-        lines += [
-            *_table("Large lists", heads, rows),
-            f"Medians of {parts[-1]['runs']} runs on the generated server. {_where(parts[-1]['machine'])}",
-            "",
-        ]
-    return "\n".join(lines)
+        tables["large lists"] = _large_lists(parts)
+    return tables
 
 
-def _table(title: str, heads: Sequence[str], rows: Iterable[tuple[dict[str, Any], Iterator[str]]]) -> list[str]:
-    lines = [f"## {title}", "", _line(["", *heads]), _line(["---", *["--:"] * len(heads)])]
-    for row, cells in rows:
-        shown = [f"left out: {row['left_out']}", *[""] * (len(heads) - 1)] if "left_out" in row else cells
-        lines.append(_line([row["row"], *shown]))
-    return [*lines, ""]
+def document(results: Results) -> str:
+    """Return all tables, including the one of the generated server, which the manual does not show."""
+    tables = [*page_tables(results).values()]
+    if "table" in results:
+        tables.append(_generated_server(results["table"]))
+    return "\n\n".join(tables)
 
 
-def _costs(row: dict[str, Any], rates: Iterable[int]) -> Iterator[str]:
-    yield from (_cpu(row["objects"]), _number(row["objects"]["resident"]))
-    for rate in rates:
-        yield _cpu(row[f"{rate}"]) + shortfall(row[f"{rate}"], rate)
-        yield delay(row[f"{rate}"])
-
-
-def _cpu(costs: dict[str, float]) -> str:
-    return _number(costs["cpu_us"]) + (f" ({costs['x_peer']:.2f} ×)" if "x_peer" in costs else "")
+def table(heads: Sequence[str], rows: Iterable[Sequence[str]], method: str) -> str:
+    """Return a table whose first column has labels and whose others have figures, followed by its method."""
+    lines = [heads, ["---", *["--:"] * (len(heads) - 1)], *rows]
+    return "\n".join([*(f"| {' | '.join(cells)} |" for cells in lines), "", method])
 
 
 def shortfall(costs: dict[str, float], rate: int) -> str:
-    """The rate that was reached, where it is not the one asked for."""
+    """Return the rate that was reached, if it is lower than the one requested."""
     return f" at {costs['rate']:,.0f}/s" if costs.get("rate", rate) < 0.95 * rate else ""
 
 
 def delay(costs: dict[str, float]) -> str:
-    """Its median and its 99th percentile, where they were measured."""
-    return " / ".join(_number(costs[key], int(costs[key] < 10)) for key in ("median_ms", "p99_ms") if key in costs)
+    """Return the median and the 99th percentile of the latency, if they were measured."""
+    return " / ".join(_number(costs[key]) for key in ("median_ms", "p99_ms") if key in costs)
 
 
-def _large(row: dict[str, Any], objects: int) -> Iterator[str]:
-    first, again, millions = row["objects"], row.get("relist"), objects / 1e6
-    yield from (f"{objects:,}", _number(first["cpu_us"] * millions, 1), _number(first["resident"] * millions))
-    yield _number((first["peak"] - first["resident"]) * millions)
-    yield _number(again and again["peak"] * millions)
-    yield _number(max(first["turn_ms"], (again or first)["turn_ms"]))
+def _client_go(part: Results) -> str:
+    found = {row["row"]: row for row in part["rows"]}
+
+    def line(label: str, span: str, cell: Callable[[dict[str, float]], str]) -> list[str]:
+        costs = [found[row.name].get(span) for row in PAIRS]
+        return [label, *((one and cell(one)) or _NOT_MEASURED for one in costs)]
+
+    rates = [rate for rate, _ in part["bursts"]]
+    lines = [
+        line("Memory per object, kB", "objects", lambda costs: f"{costs['resident'] / 1e3:.1f}"),
+        line("CPU time per listed object, µs", "objects", _cpu),
+        *(line(f"CPU time per event at {rate:,}/s, µs", f"{rate}", _cpu) for rate in rates),
+        *(line(f"Latency at {rate:,}/s, ms", f"{rate}", delay) for rate in rates),
+        line(f"Rate reached of {rates[-1]:,}/s", f"{rates[-1]}", lambda costs: _number(costs.get("rate"))),
+    ]
+    return table(["", *_COLUMNS], lines, _method(part, f" with {part['objects']:,} objects"))
 
 
-def _where(machine: dict[str, Any]) -> str:
-    return (
-        f"{machine['processor']}, {machine['cores']} cores, load average {machine['load_before']} to {machine['load_after']};"
-        f" Python {machine['python']}, {machine['versions']}; {machine['date']}."
-    )
+def _generated_server(part: Results) -> str:
+    rates = [rate for rate, _ in part["bursts"]]
+    heads = ["On the generated server", "Listed object, µs", "Bytes kept"]
+    heads += [head for rate in rates for head in (f"Event at {rate:,}/s, µs", "Latency, ms")]
+
+    def cells(row: Results) -> Iterator[str]:
+        yield from (_cpu(row["objects"]), _number(row["objects"]["resident"]))
+        for rate in rates:
+            yield _cpu(row[f"{rate}"]) + shortfall(row[f"{rate}"], rate)
+            yield delay(row[f"{rate}"])
+
+    lines = [_line(row, heads, cells(row)) for row in part["rows"]]
+    return table(heads, lines, _method(part, f" with {part['objects']:,} objects"))
 
 
-def _number(value: float | None, digits: int = 0) -> str:
-    return "" if value is None else f"{value:,.{digits}f}"
+def _large_lists(parts: Sequence[Results]) -> str:
+    heads = ["", "Objects", "CPU time, s", "Memory, MB", "Extra at the peak, MB", "Longest pause, ms"]
+
+    def cells(row: Results, objects: int) -> Iterator[str]:
+        first, millions = row["objects"], objects / 1e6
+        relist = row.get("relist", {"peak": 0, "turn_ms": 0})
+        yield from (f"{objects:,}", f"{first['cpu_us'] * millions:.1f}", f"{first['resident'] * millions:,.0f}")
+        yield f"{max(first['peak'] - first['resident'], relist['peak']) * millions:,.0f}"
+        yield f"{max(first['turn_ms'], relist['turn_ms']):,.0f}"
+
+    lines = [_line(row, heads, cells(row, part["objects"])) for part in parts for row in part["rows"]]
+    return table(heads, lines, _method(parts[-1]))
 
 
-def _line(cells: Iterable[object]) -> str:
-    return f"| {' | '.join(f'{cell}' for cell in cells)} |"
+def _models(part: Results) -> str:
+    heads = ["Model", "`model=`, µs", "Peer, µs", "`model=`, kB", "Peer, kB"]
+    lines = []
+    for row in part["rows"]:
+        ours, peer = row["ours"], row["peer"]
+        times = [f"{ours['cpu_us']:,.1f} ({ours['x_peer']:.2f} ×)", f"{peer['cpu_us']:,.1f}"]
+        lines.append([row["row"], *times, f"{ours['bytes'] / 1e3:.1f}", f"{peer['bytes'] / 1e3:.1f}"])
+    return table(heads, lines, f"The fastest of many rounds; {_release(part['machine'])}.")
+
+
+def _blocking(part: Results) -> str:
+    found, alone = ({row["row"]: row for row in part[key]} for key in ("rows", "one_pod"))
+    idle_rows, busy_rows = [found[row.name] for row in IN_THREAD], [found[busy(row).name] for row in IN_THREAD]
+    alone_rows = [alone[row.name] for row in IN_THREAD]
+
+    def line(label: str, rows: Sequence[Results], key: str, digits: int, span: str = "objects") -> list[str]:
+        return [label, *(f"{row[span][key]:,.{digits}f}" if span in row else _NOT_MEASURED for row in rows)]
+
+    [(rate, _)] = part["bursts"]
+    lines = []
+    for label, key, digits, span in (
+        ("Time to sync, s", "sync_seconds", 2, "objects"),
+        ("Until all adds are handled, s", "added_seconds", 2, "objects"),
+        (f"Median latency at {rate}/s, ms", "median_ms", 1, f"{rate}"),
+    ):
+        lines += [
+            line(label, idle_rows, key, digits, span),
+            line("… with a busy main thread", busy_rows, key, digits, span),
+        ]
+    lines += [
+        line(f"Memory with {part['objects']:,} pods, MB", idle_rows, "process_megabytes", 0),
+        line("Memory with one pod, MB", alone_rows, "process_megabytes", 0),
+        line("CPU time with one pod, s", alone_rows, "process_cpu_seconds", 2),
+    ]
+    heads = ["", *(row.name for row in IN_THREAD)]
+    return table(heads, lines, _method(part, f" with kubernetes {part['kubernetes']}"))
+
+
+_PAGE_TABLES: dict[str, tuple[str, Callable[[Results], str]]] = {
+    "informers": ("real", _client_go),
+    "models": ("models", _models),
+    "blocking informers": ("blocking", _blocking),
+}
+
+
+def _line(row: Results, heads: Sequence[str], cells: Iterator[str]) -> list[str]:
+    if "left_out" in row:
+        return [row["row"], f"left out: {row['left_out']}", *[""] * (len(heads) - 2)]
+    return [row["row"], *cells]
+
+
+def _method(part: Results, conditions: str = "") -> str:
+    runs = "One run" if part["runs"] == 1 else f"Medians of {part['runs']} runs"
+    return f"{runs}{conditions}; {_release(part['machine'])}."
+
+
+def _release(machine: Results) -> str:
+    return f"kube-informer {machine['release']}, Python {machine['python']}, {machine['date']}"
+
+
+def _cpu(costs: dict[str, float]) -> str:
+    return f"{costs['cpu_us']:,.0f}" + (f" ({costs['x_peer']:.2f} ×)" if "x_peer" in costs else "")
+
+
+def _number(value: float | None) -> str:
+    return "" if value is None else f"{value:,.{int(value < 10)}f}"

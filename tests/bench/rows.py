@@ -40,7 +40,7 @@ CHECKED = _custom("custom resources: informer, two checks", checked=True)
 PODS = _pods("pods: informer")
 UVLOOP = _pods("pods: informer on uvloop", uvloop=True)
 
-PAIRS = (CHECKED, DYNAMIC, PODS, UVLOOP, PROTOBUF)
+PAIRS = (CHECKED, DYNAMIC, PODS, PROTOBUF)
 TABLE = (
     Row(
         "custom resources: receive and keep the bytes",
@@ -100,14 +100,28 @@ CLUSTER = (
 
 _TWICE = {"row": "informer", "lists": "unpaged", "relist": True}
 LARGE_OBJECTS = (
-    Row("Secrets of 250 kB in one answer", {**_TWICE, "resource": "secrets"}),
-    Row("the same, `decode` keeps the name", {**_TWICE, "resource": "secrets", "decode": "name"}),
+    Row("Secrets of 250 kB", {**_TWICE, "resource": "secrets"}),
+    Row("… with a `decode` that keeps only the name", {**_TWICE, "resource": "secrets", "decode": "name"}),
 )
 MANY_OBJECTS = (
-    Row("custom resources, two checks", {**CHECKED.spec, "relist": True}),
-    Row("the same, `managed_fields=False`", {**CHECKED.spec, "relist": True, "source": {"managed_fields": False}}),
-    Row("pods, `metadata_only=True`", {**PODS.spec, "relist": True, "source": {"metadata_only": True}}),
+    Row("Custom resources with two checks", {**CHECKED.spec, "relist": True}),
+    Row("… with `managed_fields=False`", {**CHECKED.spec, "relist": True, "source": {"managed_fields": False}}),
+    Row("Pods with `metadata_only=True`", {**PODS.spec, "relist": True, "source": {"metadata_only": True}}),
 )
+
+IN_THREAD = (
+    Row("`informer.blocking`", {"row": "in a thread", "way": "blocking"}),
+    Row("With `model=V1Pod`", {"row": "in a thread", "way": "blocking with a model"}),
+    Row("Official `Watch`", {"row": "in a thread", "way": "watch"}),
+    Row("Official informer", {"row": "in a thread", "way": "official informer"}),
+)
+"""Programs without an event loop, whose main thread is idle."""
+
+
+def busy(row: Row) -> Row:
+    """Return a row of `IN_THREAD` with a main thread that runs Python code throughout."""
+    return Row(f"{row.name}, busy", {**row.spec, "busy": True})
+
 
 COUNTED = (PODS, PLAIN, CHECKED)
 """The rows whose instructions callgrind counts; Go programs do not run in it."""

@@ -17,7 +17,8 @@ from urllib.request import urlopen
 from attrs import frozen
 
 from tests.bench import peers
-from tests.bench.measure import COUNTING, Bursts
+from tests.bench.measure import COUNTING
+from tests.bench.process import Bursts
 from tests.bench.rows import Row
 
 ROOT = Path(__file__).parents[2]
@@ -75,6 +76,8 @@ def once(spec: dict[str, Any], *, counting: bool = False) -> Any:
     environment = dict(os.environ)
     if spec["row"] == "import":  # the worker has imported it before it can measure
         command[1:] = ["-c", _IMPORT]
+    if spec["row"] == "in a thread":  # the worker's event loop and imports would add to the peers' memory
+        command[2] = "tests.bench.in_thread"
     if spec["row"] == "kubernetes":
         command[0] = environment.get("INFORMER_BENCH_KUBERNETES", command[0])
     if spec["row"] == "client-go":

@@ -20,9 +20,9 @@ import yaml
 
 import tests.bench.__main__
 from informer import KubeObject
-from tests.bench import chart, measure, peers, reads, report, runs, worker
+from tests.bench import chart, models, page, peers, process, reads, report, runs, worker
 from tests.bench.objects import FIRST_VERSION, PODS, PODS_METADATA, PODS_PROTOBUF, WORKLOADS, name, namespace, uid
-from tests.bench.rows import CLUSTER, MANY_OBJECTS, OTHERS, TABLE, Row
+from tests.bench.rows import CLUSTER, IN_THREAD, MANY_OBJECTS, OTHERS, PAIRS, TABLE, Row, busy
 
 IN_PYTHON = {
     row.name: row
@@ -67,6 +67,16 @@ def test_a_process_of_its_own(server: runs.Server):
     figures = runs.measure(TABLE[1], server, 30, [[500, 10], [2000, 40]])
     assert set(figures) == {"objects", "500", "2000"}
     assert 0 < figures["2000"]["median_ms"] <= figures["2000"]["p99_ms"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("row", [busy(IN_THREAD[0]), *IN_THREAD[1:]], ids=lambda row: row.spec["way"])
+def test_programs_without_an_event_loop(row: Row, server: runs.Server):
+    """When a cache in a thread is measured, it should report its sync, its adds, its memory and its latency."""
+    pytest.importorskip("kubernetes.informer")
+    figures = runs.measure(row, server, 30, [[500, 10]])
+    assert min(figures["objects"][key] for key in ("sync_seconds", "added_seconds", "process_megabytes")) > 0
+    assert 0 < figures["500"]["median_ms"] <= figures["500"]["p99_ms"]
 
 
 class Wire:
@@ -126,7 +136,7 @@ def test_the_server_sends_each_event_by_itself(server: runs.Server, wire: Wire):
     list(wire.records(b"\r\n0\r\n\r\n"))
     wire.get("/api/v1/pods?watch=1")
     list(wire.records(b"\r\n\r\n"))
-    measure.bring_updates(f"{server.control}/pods/go", 1000, 3)
+    process.bring_updates(f"{server.control}/pods/go", 1000, 3)
     for number in range(1, 4):
         (event,) = chunks(b"".join(wire.records(b"}\n\r\n")))
         assert event == PODS.events["MODIFIED"].fill(number, FIRST_VERSION + 30 + number)
@@ -231,25 +241,34 @@ def result(row: str) -> dict[str, Any]:
 def test_report():
     """When results are shown, there should be a line for each row, left out or not."""
     machine = {
-        "processor": "P", "cores": 2, "python": "3.11", "versions": "x 1", "date": "2026-01-01",
+        "release": "1.0", "processor": "P", "cores": 2, "python": "3.11", "versions": "x 1", "date": "2026-01-01",
         "load_before": 0.1, "load_after": 0.2,
     }  # fmt: skip
     rows = [result("a"), {"row": "b", "left_out": "not here"}]
     part = {"machine": machine, "objects": 1_000_000, "bursts": [[500, 1], [2000, 1]], "runs": 1, "rows": rows}
     lines = report.document({"table": part, "cluster": part}).splitlines()
     assert "| a | 12 (1.25 ×) | 6,000 | 12 (1.25 ×) | 9.5 / 19 | 12 (1.25 ×) at 499/s | 9.5 / 19 |" in lines
-    assert "| a | 1,000,000 | 12.5 | 6,000 | 100 |  | 3 |" in lines
+    assert "| a | 1,000,000 | 12.5 | 6,000 | 100 | 3 |" in lines
     assert sum("not here" in line for line in lines) == 2
-    assert {line.count("|") for line in lines if line.startswith("|")} == {8}
+    assert {line.count("|") for line in lines if line.startswith("|")} == {7, 8}
+
+
+def test_a_missing_figure_is_marked():
+    """When client-go is missing or reports no latency, its cells should say so, and the other cells keep their columns."""
+    rows = [result(row.name) for row in PAIRS]
+    rows[1] = {"row": PAIRS[1].name, "left_out": "not here"}
+    rows[3]["500"] = {"cpu_us": 300.0}
+    machine = {"release": "1.0", "python": "3.11", "date": "2026-01-01"}
+    part = {"machine": machine, "objects": 5, "bursts": [[500, 1]], "runs": 1, "rows": rows}
+    lines = report.page_tables({"real": part})["informers"].splitlines()
+    assert "| Latency at 500/s, ms | 9.5 / 19 | not measured | 9.5 / 19 | not measured |" in lines
+    assert lines[-1] == "One run with 5 objects; kube-informer 1.0, Python 3.11, 2026-01-01."
 
 
 def test_the_page_shows_what_was_measured():
-    """When the page's table stands in the documentation, it should be what its JSON says."""
-    docs = Path(__file__).parents[2] / "docs"
-    results = json.loads((docs / "performance-results.json").read_text())
-    page = (docs / "performance.md").read_text()
-    assert report.put_into(page, report.document(results)) == page
-    assert (docs / "performance.svg").read_text() == chart.draw(results)
+    """When the manual has a table or a chart, it should be what the stored results say."""
+    for path, content in page.files().items():
+        assert path.read_text() == content, "run `python -m tests.bench.page`"
 
 
 def test_chart():
@@ -266,13 +285,11 @@ def test_chart():
 @pytest.mark.real_time
 def test_models(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """When models are measured, the page should get a row that has the peer's figures, and keep its other text."""
-    from tests.bench import models
-
     (tmp_path / "performance.md").write_text("before\n<!-- models -->\nold\n<!-- end of the models -->\nafter")
     monkeypatch.setattr(models, "per_call", lambda call: bool(call()))
     monkeypatch.setattr(models, "pairs", lambda first=[next(models.pairs())]: first)  # noqa: B008
-    monkeypatch.setattr("sys.argv", ["models", "--objects", "2", "--out", str(tmp_path)])
-    models.main()
+    monkeypatch.setattr("sys.argv", ["bench", "--part", "models", "--objects", "2", "--out", str(tmp_path)])
+    tests.bench.__main__.main()
     text = (tmp_path / "performance.md").read_text()
     assert (text[:6], text[-5:], "old" in text) == ("before", "after", False)
-    assert "| `V1Pod` of kubernetes-asyncio | 1.0 (1.00 ×) | 1.0 by the client |" in text
+    assert "| `V1Pod` of kubernetes-asyncio | 1.0 (1.00 ×) | 1.0 |" in text

@@ -7,23 +7,25 @@ import asyncio
 import importlib.metadata
 import importlib.util
 import json
-import os
 import platform
 import time
 from pathlib import Path
 from typing import Any
 
+import informer
 from tests import controlplane
 from tests.bench.operators import beside_checkout, beside_kopf
-from tests.bench.report import put_into
+from tests.bench.report import put_into, table
 
-SCENES = {"config-map": ("A ConfigMap", [1000, 10000]), "workload": ("A Deployment and a Service", [1000])}
+SCENES = {"config-map": ("a ConfigMap", [1000]), "workload": ("a Deployment and a Service", [1000])}
 """The children of a Website, and the usual numbers of Websites."""
 
 
 def document(results: dict[str, Any]) -> str:
-    tables = [beside_kopf.table(title, results[scene]) for scene, (title, _) in SCENES.items() if scene in results]
-    return "\n\n".join([*map("\n".join, tables), results["machine"]])
+    lines = []
+    for scene, (title, _) in SCENES.items():
+        lines += beside_kopf.lines(title, results.get(scene, {}))
+    return table(beside_kopf.HEADS, lines, results["machine"])
 
 
 def run(out: Path, scenes: list[str], sizes: list[int] | None) -> None:
@@ -35,11 +37,9 @@ def run(out: Path, scenes: list[str], sizes: list[int] | None) -> None:
             both = {program: asyncio.run(beside_kopf.measure(program, size, scene)) for program in beside_kopf.PROGRAMS}
             print(scene, size, both, flush=True)
             results.setdefault(scene, {})[str(size)] = both
-    measured = [one for scene in SCENES for both in results.get(scene, {}).values() for one in both.values()]
-    loads = [cost["load"] for one in measured for cost in one.values()]
     results["machine"] = (
-        f"One run on {os.cpu_count()} cores, which the API server shares; load average {min(loads)} to {max(loads)};"
-        f" Python {platform.python_version()}, kopf {importlib.metadata.version('kopf')}; {time.strftime('%Y-%m-%d')}."
+        f"One run; kube-informer {informer.__version__}, kopf {importlib.metadata.version('kopf')},"
+        f" Python {platform.python_version()}, {time.strftime('%Y-%m-%d')}."
     )
     out.mkdir(parents=True, exist_ok=True)
     file.write_text(json.dumps(results, indent=1) + "\n")

@@ -14,6 +14,7 @@ from tests.bench.operators.scene import ROOT, WEBSITES, Operator, create_website
 from tests.real.clusters import Cluster, wait_until
 
 PROGRAMS = {"with_informer": "this", "with_kopf": "kopf"}
+HEADS = ["kube-informer / kopf", "Time, s", "CPU time, s", "Peak memory, MB", "Requests"]
 
 
 async def _cost(
@@ -69,14 +70,16 @@ async def measure(program: str, objects: int, scene: str, checkout: Path = ROOT)
         return {"new": new, "restart": await _cost(cluster, program, objects, scene, checkout, Operator.handled_all)}
 
 
-def table(children: str, results: dict[str, dict[str, Any]]) -> list[str]:
-    lines = [f"| {children}: this / kopf | seconds | CPU seconds | × kopf's CPU | peak memory, MB | requests |"]
-    lines += ["| --- | --: | --: | --: | --: | --: |"]
+def lines(children: str, results: dict[str, dict[str, Any]]) -> list[list[str]]:
+    """Return the cells under `HEADS` for each number of Websites."""
+    found = []
     for objects, both in sorted(results.items(), key=lambda item: int(item[0])):
-        for phase, name in (("new", "{:,} new objects, until all are Ready"), ("restart", "a restart with {:,}")):
+        for phase, name in (
+            ("new", f"{int(objects):,} new Websites, each with {children}"),
+            ("restart", "… a restart"),
+        ):
             ours, kopf = (both[program][phase] for program in PROGRAMS)
             cells = [f"{ours[key]:,.1f} / {kopf[key]:,.1f}" for key in ("seconds", "cpu_seconds")]
-            cells += [f"{ours['cpu_seconds'] / kopf['cpu_seconds']:.2f}"]
             cells += [f"{ours[key]:,} / {kopf[key]:,}" for key in ("megabytes", "requests")]
-            lines += [f"| {name.format(int(objects))} | {' | '.join(cells)} |"]
-    return lines
+            found.append([name, *cells])
+    return found
