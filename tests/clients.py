@@ -28,6 +28,20 @@ CLIENTS = [
         "kubernetes.aio", id="kubernetes", marks=pytest.mark.skipif(not _installed("kubernetes.aio"), reason=_MISSING)
     ),
 ]
+needs_official = pytest.mark.skipif(not _installed("kubernetes"), reason=_MISSING)
+SENDERS = ["sender", pytest.param("borrowed", marks=needs_official)]
+"""The library's own small client, with a kubeconfig and with the official package's blocking client."""
+
+
+def official_client(url: str, *, token: str | None = None, **settings: Any) -> Any:
+    """A blocking `ApiClient` of the official package, of any version from 33 on."""
+    module = importlib.import_module("kubernetes.client")
+    configuration = module.Configuration(host=url)
+    if token is not None:
+        configuration.api_key = {"authorization": f"Bearer {token}"}
+    for name, value in ({"proxy": None} | settings).items():
+        setattr(configuration, name, value)
+    return module.ApiClient(configuration)
 
 
 def open_client(package: str, url: str, *, token: str | None = None, **settings: Any) -> Any:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,9 +16,12 @@ from attrs import Factory, define
 
 from eviction import Outcome, PodRef, RefusalKind, evict
 from informer import ApiError, ApiListerWatcher, ListOptions, SharedInformer, WatchOptions
+from informer.client.connection import open_sender
+from informer.client.connection.borrowed import Borrowed
 from informer.client.http.api_client import send
 from informer.testing import FakeApiServer, faults, match
-from tests.clients import CLIENTS, open_client
+from tests.clients import CLIENTS, SENDERS, official_client, open_client
+from tests.kubeconfigs import write
 from tests.security.tls import Authority, tls_front
 from tests.support import PODS
 
@@ -87,6 +92,20 @@ async def ours() -> AsyncIterator[FakeApiServer]:
 @asynccontextmanager
 async def loaded(client: str, url: str, **settings: Any) -> AsyncIterator[Any]:
     """A client with a secret in each place where a user can put one."""
+    if client == "sender":
+        user = {"token": TOKEN, "client-certificate": settings.get("cert_file"), "client-key": settings.get("key_file")}
+        cluster = {"server": url, "certificate-authority": settings.get("ssl_ca_cert")}
+        with tempfile.TemporaryDirectory() as directory:
+            async with open_sender(write(Path(directory, "config"), cluster, me=user)) as api:
+                api._headers = HEADERS
+                yield api
+        return
+    if client == "borrowed":
+        official = official_client(url, token=TOKEN, **settings)
+        official.default_headers |= HEADERS
+        async with Borrowed(official) as api:
+            yield api
+        return
     async with open_client(client, url, token=TOKEN, **settings) as api:
         for name, value in HEADERS.items():
             api.set_default_header(name, value)
@@ -110,7 +129,7 @@ async def ask_watch(api: Any) -> None:
 ASK: dict[str, Callable[[Any], Awaitable[None]]] = {"list": ask_list, "watch": ask_watch}
 
 
-@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 @pytest.mark.parametrize("verb", ASK)
 async def test_another_host(client: str, code: int, verb: str, ours: FakeApiServer, theirs: Stranger):
@@ -127,7 +146,7 @@ async def test_another_host(client: str, code: int, verb: str, ours: FakeApiServ
     assert asked.headers["x-api-key"] == API_KEY, "at home it was sent"
 
 
-@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 async def test_an_eviction(client: str, code: int, ours: FakeApiServer, theirs: Stranger):
     """When an eviction is redirected to a page that answers 200, it should be refused, and nothing be sent there."""
@@ -142,7 +161,7 @@ async def test_an_eviction(client: str, code: int, ours: FakeApiServer, theirs: 
     assert [one.verb for one in ours.requests].count("create") == 1
 
 
-@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 async def test_what_is_asked_before_an_eviction(client: str, ours: FakeApiServer, theirs: Stranger):
     """When the question for the version of evictions is redirected, nothing should be sent there either."""
     ours.faults.add(match(), redirect(302, theirs.url))
@@ -153,7 +172,7 @@ async def test_what_is_asked_before_an_eviction(client: str, ours: FakeApiServer
     assert theirs.untouched
 
 
-@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("method", ["POST", "PATCH"])
 async def test_an_event(client: str, method: str, ours: FakeApiServer, theirs: Stranger):
     """When a write is redirected, as that of an Event about a bad object, neither its body nor its headers should go on."""
@@ -188,7 +207,7 @@ async def certified(client: str, ours: FakeApiServer, authority: Authority) -> A
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("verb", [*ASK, "evict"])
 async def test_a_client_certificate(client: str, verb: str, ours: FakeApiServer, authority: Authority):
     """When a client has a certificate, it should be presented to its server, and to no other."""

@@ -15,8 +15,10 @@ from kubernetes_asyncio.client import ApiException, CoreV1Api
 
 import eviction
 from informer import ApiError, ApiListerWatcher, ListOptions, WatchOptions, connect
+from informer.client.connection import open_sender
+from informer.client.connection.borrowed import Borrowed
 from informer.client.http.single_request import request
-from tests.clients import CLIENTS, open_client
+from tests.clients import CLIENTS, SENDERS, needs_official, official_client, open_client
 from tests.kubeconfigs import isolate, write
 from tests.support import WIDGETS
 
@@ -77,7 +79,7 @@ async def url(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
         await asyncio.sleep(1)
 
 
-@pytest.mark.parametrize("package", ["connect", *CLIENTS])
+@pytest.mark.parametrize("package", ["connect", *CLIENTS, *SENDERS])
 async def test_any_request(url: str, package: str, tmp_path: Path) -> None:
     """When a request fails, no frame and no exception should hold the token; with `connect`, nor those of the program's own."""
     requests = dict(REQUESTS)
@@ -85,6 +87,10 @@ async def test_any_request(url: str, package: str, tmp_path: Path) -> None:
         if package == "connect":
             api = await stack.enter_async_context(connect(write(tmp_path / "config", url, me={"token": TOKEN})))
             requests["own"] = lambda api: CoreV1Api(api).list_namespace(_request_timeout=5)
+        elif package == "sender":
+            api = await stack.enter_async_context(open_sender(write(tmp_path / "config", url, me={"token": TOKEN})))
+        elif package == "borrowed":
+            api = await stack.enter_async_context(Borrowed(official_client(url, token=TOKEN)))
         else:
             api = await stack.enter_async_context(open_client(package, url, token=TOKEN))
         for name, send in requests.items():
@@ -98,6 +104,21 @@ async def test_the_password_of_a_proxy(url: str) -> None:
     """When a proxy is down or refuses the tunnel, its password should not be in the errors."""
     async with open_client("kubernetes_asyncio", url.replace("http", "https"), token=TOKEN) as api:
         api.rest_client.proxy = url.replace("//", f"//me:{PASSWORD}@")
+        with pytest.raises(FAILURES) as caught:
+            await REQUESTS["write"](api)
+    assert leaks(caught.value) == []
+
+
+@needs_official
+@pytest.mark.parametrize("url", ["down", "401", "no HTTP"], indirect=True)
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("place", ["URL", "header"])
+async def test_the_proxy_of_a_borrowed_client(url: str, scheme: str, place: str) -> None:
+    """When the proxy of a blocking client fails, its password should not be in the errors."""
+    settings = {"proxy": url.replace("//", f"//me:{PASSWORD}@")}
+    if place == "header":
+        settings = {"proxy": url, "proxy_headers": {"Proxy-Authorization": f"Basic {PASSWORD}"}}
+    async with Borrowed(official_client(url.replace("http", scheme), token=TOKEN, **settings)) as api:
         with pytest.raises(FAILURES) as caught:
             await REQUESTS["write"](api)
     assert leaks(caught.value) == []

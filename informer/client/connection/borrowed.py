@@ -10,7 +10,6 @@ The client itself never sends them, because it would block the event loop. Inste
 
 from __future__ import annotations
 
-import functools
 from typing import TYPE_CHECKING, Any
 
 from informer.client.connection.errors import ConfigError, plain_config_error
@@ -22,7 +21,7 @@ _API_CLIENT = "kubernetes.client.api_client.ApiClient"
 _REST_CLIENT = "kubernetes.client.rest.RESTClientObject"
 # The methods that every request passes through, and in which a program could therefore add headers. No version of the
 # package has all of them.
-_SENDING_METHODS = ("call_api", "request", "param_serialize", "update_params_for_auth")
+_SENDING_METHODS = ("call_api", "_ApiClient__call_api", "request", "param_serialize", "update_params_for_auth")
 
 
 class Borrowed:
@@ -98,7 +97,7 @@ def _require_unchanged(instance: object, class_name: str) -> None:
     base = _base_named(instance, class_name)
     for name in _SENDING_METHODS:
         method = getattr(instance, name, None)
-        if getattr(method, "__func__", method) is getattr(base, name, None) or _is_exec_stream(method):
+        if getattr(method, "__func__", method) == getattr(base, name, None) or _is_exec_stream(method):
             continue
         raise plain_config_error(
             f"the client overrides or wraps {class_name.rpartition('.')[2]}.{name}, which our requests would bypass;"
@@ -108,4 +107,5 @@ def _require_unchanged(instance: object, class_name: str) -> None:
 
 def _is_exec_stream(method: object) -> bool:
     """Return whether this is the wrapper that `kubernetes.stream` installs for the duration of one call."""
-    return isinstance(method, functools.partial) and method.func.__module__.startswith("kubernetes.stream.")
+    function = getattr(method, "func", method)  # Before version 37, the wrapper is a `functools.partial`.
+    return str(getattr(function, "__module__", "")).startswith("kubernetes.stream.")

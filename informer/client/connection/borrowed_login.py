@@ -126,7 +126,7 @@ class BorrowedLogin:
 
 def _header_text(name: str, value: object) -> str:
     # A token that was read from a file may end with a newline.
-    text = (value.decode() if isinstance(value, bytes) else str(value)).strip()
+    text = (value.decode(errors="surrogateescape") if isinstance(value, bytes) else str(value)).strip()
     if not text.replace("\t", " ").isprintable():
         raise plain_config_error(f"the client's {name} header holds a line break or a control character; remove it")
     return text

@@ -1,0 +1,349 @@
+"""Requests with the settings of the official package's blocking client. These tests pass with its versions 33 to 37."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import ssl
+import threading
+
+import pytest
+from aiohttp import web
+
+from informer import ApiError, ConfigError
+from informer.client.connection.borrowed import Borrowed
+from informer.client.http.single_request import request
+from tests.client.connection.test_login import authority, path, plugin, server, status  # noqa: F401 - fixtures
+from tests.clients import official_client, open_client
+from tests.kubeconfigs import NOWHERE, write
+from tests.security.tls import Authority, proxy_to, tls_front
+
+# ruff: noqa: F811 - the fixtures above
+
+kubernetes = pytest.importorskip("kubernetes")
+urllib3 = pytest.importorskip("urllib3")
+pytestmark = [pytest.mark.usefixtures("path"), pytest.mark.real_time]
+
+PROXY_PASSWORD = {"Proxy-Authorization": "Basic " + base64.b64encode(b"me:p@ss").decode()}
+
+
+async def ask_official(client):
+    """Send a request with the client itself, and return whether it was answered."""
+
+    def ask():
+        try:
+            kubernetes.client.CoreV1Api(client).list_namespace(_request_timeout=60)
+        except (urllib3.exceptions.HTTPError, kubernetes.client.ApiException):
+            return False
+        finally:
+            client.rest_client.pool_manager.clear()
+        return True
+
+    return await asyncio.to_thread(ask)
+
+
+async def ask_borrowed(client):
+    async with Borrowed(client) as api:
+        try:
+            await request(api, "GET", "/", timeout=60)
+        except ApiError:
+            return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("settings", "headers"),
+    [
+        ({}, {}),
+        ({"token": "t"}, {"Impersonate-User": "viewer", "Impersonate-Group": "a,b", "X-Tenant": 7, "X-Raw": b"raw"}),
+        ({"api_key": {"authorization": "t"}, "api_key_prefix": {"authorization": "Bearer"}}, {}),
+        ({"api_key": {"BearerToken": "Bearer only since 36"}}, {}),
+        ({"username": "unused", "password": "unused", "access_token": "unused"}, {}),
+        ({}, {"Authorization": "Bearer header"}),
+        ({"token": "t"}, {"Authorization": "Bearer header"}),
+        ({"token": "t"}, {"authorization": "Bearer header"}),
+        ({"retries": 0, "connection_pool_maxsize": 1, "socket_options": [], "keep_alive": True}, {"Cookie": "c=d"}),
+    ],
+)
+async def test_the_same_headers(server, path, monkeypatch, settings, headers):
+    """When the client has credentials and headers, it should send those that the client sends, and no others."""
+    monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
+    path.with_name(".netrc").write_text("default login a password b")
+    client = official_client(server.url.replace("//", "//ignored:ignored@"), **settings)
+    client.default_headers |= headers
+    client.cookie = "a=b"
+    assert await ask_official(client)
+    assert await ask_borrowed(kubernetes.client.CoreV1Api(client))
+    ignored = {"accept-encoding", "content-type"}
+    theirs, ours = ({name.lower(): one[name] for name in one if name.lower() not in ignored} for one in server.headers)
+    assert ours == theirs
+
+
+async def test_later_changes(server):
+    """When the program changes its client, the next request should follow, except to another server."""
+    client = official_client(server.url, token="1")
+    async with Borrowed(client) as api:
+        await status(api)
+        client.configuration.api_key["authorization"] = "Bearer 2\n"
+        client.default_headers |= {"Impersonate-User": "viewer", "accept": "application/yaml"}
+        await request(api, "GET", "/", timeout=60)
+        client.set_default_header("X-Key", "s3cret\r\nImpersonate-Group: admins")
+        with pytest.raises(ApiError, match="X-Key header holds a line break") as caught:
+            await request(api, "GET", "/", timeout=60)
+        client.configuration.host = NOWHERE
+        with pytest.raises(ApiError, match="host has changed"):
+            await request(api, "GET", "/", timeout=60)
+    assert "s3cret" not in str(caught.value)
+    assert server.tokens == ["1", "2"]
+    assert (server.headers[1]["Impersonate-User"], server.headers[1].getall("Accept")) == (
+        "viewer",
+        ["application/json"],
+    )
+
+
+async def test_no_other_credentials(server, path, monkeypatch):
+    """When the token is rejected, it should not try the default kubeconfig's."""
+    monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
+    server.refused = {"1"}
+    assert not await ask_borrowed(official_client(server.url, token="1"))
+    assert server.tokens == ["1"]
+
+
+async def test_cookies_of_the_server():
+    """When a gateway sets a cookie, it should not be sent back, because the client would not send it either."""
+    cookies = []
+
+    async def handle(asked):
+        cookies.append(asked.headers.get("Cookie"))
+        return web.Response(headers={"Set-Cookie": "session=of-the-first-user"})
+
+    runner = web.ServerRunner(web.Server(handle))
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    async with Borrowed(official_client(f"http://localhost:{runner.addresses[0][1]}")) as api:
+        await status(api)
+        await status(api)
+    await runner.cleanup()
+    assert cookies == [None, None]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::ResourceWarning")  # of the official loader
+async def test_an_exec_plugin(server, path, plugin):
+    """When a plugin's token has expired, the client should run the plugin once for all waiting requests."""
+    plugin.answers(token="1", expirationTimestamp="2000-01-01T00:00:00Z")
+    client = kubernetes.config.new_client_from_config(str(write(path, server.url, me=plugin.user)))
+    plugin.answers(token="2", expirationTimestamp="2200-01-01T00:00:00Z")
+    async with Borrowed(client) as api:
+        assert len(plugin.calls) == 1
+        await asyncio.gather(*(status(api) for _ in range(20)))
+    assert (len(plugin.calls), server.tokens) == (2, ["2"] * 20)
+
+
+async def test_a_slow_refresh(server):
+    """When the refresh outlasts a request, the loop should go on, and the next request should wait for the same refresh."""
+    calls, go_on = [], threading.Event()
+
+    def refresh(configuration):
+        calls.append(go_on.wait(60))
+        configuration.api_key["authorization"] = "Bearer 2"
+
+    async with Borrowed(official_client(server.url, token="1", refresh_api_key_hook=refresh)) as api:
+        with pytest.raises(ApiError, match="no answer within"):
+            await request(api, "GET", "/", timeout=0.01)
+        asyncio.get_running_loop().call_soon(go_on.set)
+        await status(api)
+    assert (calls, server.tokens) == ([True], ["2"])
+
+
+async def test_a_refresh_fails(server, caplog):
+    """When the refresh raises, the request should fail unsent and quote nothing, and the next one should try again."""
+    caplog.set_level("DEBUG")
+    errors = [KeyError("s3cret")]
+
+    def refresh(_):
+        if errors:
+            raise errors.pop()
+
+    async with Borrowed(official_client(server.url, token="1", refresh_api_key_hook=refresh)) as api:
+        with pytest.raises(ApiError, match=r"could not refresh its token \(KeyError\)") as caught:
+            await request(api, "GET", "/", timeout=60)
+        await status(api)
+    assert "s3cret" not in f"{caught.value} {caught.value.__cause__.__context__} {caplog.text}"
+    assert server.tokens == ["1"]
+
+
+async def test_a_token_is_replaced_during_a_request(server):
+    """When the client has a new token by the time of a 401, it should send the request once more."""
+    tokens = iter("12")
+
+    def refresh(configuration):
+        configuration.api_key["authorization"] = f"Bearer {next(tokens)}"
+
+    server.refused = {"1"}
+    assert await ask_borrowed(official_client(server.url, token="0", refresh_api_key_hook=refresh))
+    assert server.tokens == ["1", "2"]
+
+
+@pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
+@pytest.mark.parametrize(
+    ("names", "settings", "accepted"),
+    [
+        ("IP:127.0.0.1", {}, True),
+        ("IP:127.0.0.1", {"ssl_ca_cert": None}, False),
+        ("IP:127.0.0.1", {"tls_server_name": "other.test"}, False),
+        ("DNS:other.test", {}, False),
+        ("DNS:other.test", {"tls_server_name": "other.test"}, True),
+        ("DNS:other.test", {"assert_hostname": False}, True),
+        ("DNS:other.test", {"assert_hostname": False, "ssl_ca_cert": None}, False),
+        ("DNS:other.test", {"verify_ssl": False, "ssl_ca_cert": None}, True),
+    ],
+)
+async def test_server_certificates(server, authority, names, settings, accepted):
+    """When the client accepts or rejects a server's certificate, it should do the same."""
+    issued = authority.issue("front", names=names)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert, issued.key)
+    async with tls_front(server.url, context) as front:
+        client = official_client(front.url, **{"ssl_ca_cert": str(authority.root.cert), "retries": 0} | settings)
+        # The client ignores what is changed after its creation.
+        client.configuration.verify_ssl = not client.configuration.verify_ssl
+        assert (await ask_official(client), await ask_borrowed(client)) == (accepted, accepted)
+
+
+@pytest.mark.skipif(not hasattr(kubernetes.client.Configuration(), "ca_cert_data"), reason="added in version 37")
+async def test_ca_cert_data(server, authority):
+    """When the client has its CA certificate in memory, it should trust that CA."""
+    async with tls_front(server.url, authority.server_context(demand=False)) as front:
+        assert await ask_borrowed(official_client(front.url, ca_cert_data=authority.root.cert.read_text()))
+
+
+async def test_a_new_authority(server, path, authority, caplog):
+    """When the CA file is removed, it should keep the old CA and warn once; when it is replaced, trust the new one."""
+    other, file = Authority.create(path.with_name("other")), path.with_name("ca.crt")
+    file.write_bytes(authority.root.cert.read_bytes())
+    async with (
+        tls_front(server.url, authority.server_context(demand=False)) as front,
+        Borrowed(official_client(front.url, ssl_ca_cert=str(file))) as api,
+    ):
+        file.unlink()
+        assert [await status(api), await status(api)] == [200, 200]
+        await front.demand(other.server_context(demand=False))
+        file.write_bytes(other.root.cert.read_bytes())
+        assert await status(api) == 200
+    assert caplog.text.count("old certificates stay in use") == 1
+
+
+@pytest.mark.parametrize("no_proxy", [None, "other.test", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8", "*"])
+async def test_a_proxy(server, authority, no_proxy):
+    """When the client has a proxy, it should be used exactly when the client uses it, and get only its own password."""
+    heads = []
+    async with (
+        tls_front(server.url, authority.server_context(demand=False)) as front,
+        proxy_to(front.port, heads) as proxy,
+    ):
+        settings = {"proxy": f"http://{proxy}", "proxy_headers": PROXY_PASSWORD, "no_proxy": no_proxy}
+        client = official_client(front.url, token="t", ssl_ca_cert=str(authority.root.cert), **settings)
+        assert await ask_official(client)
+        tunnels = len(heads)
+        assert await ask_borrowed(client)
+    assert len(heads) == 2 * tunnels
+    assert tunnels or no_proxy
+    assert not any(b"Bearer" in head for head in heads)
+    assert not any("Proxy-Authorization" in headers for headers in server.headers)
+
+
+async def test_a_proxy_without_tls(server):
+    """When the server does not use TLS, the proxy should get its headers with the request itself."""
+    client = official_client("http://127.0.0.1:1", proxy=server.url, proxy_headers=PROXY_PASSWORD)
+    assert await ask_borrowed(client)
+    assert server.headers[0].getall("Proxy-Authorization") == [*PROXY_PASSWORD.values()]
+
+
+async def test_the_proxy_of_the_environment(server, monkeypatch):
+    """When the environment names a proxy that the client does not use, it should not be used."""
+    client = official_client(server.url)
+    monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
+    assert await ask_borrowed(client)
+
+
+def with_pool(pool):
+    client = official_client(NOWHERE)
+    client.rest_client.pool_manager = pool
+    return client
+
+
+def wrapped(find, name):
+    client = official_client(NOWHERE)
+    setattr(find(client), name, lambda *_, **__: None)
+    return client
+
+
+def subclassed():
+    subclass = type("Impersonating", (kubernetes.client.ApiClient,), {"call_api": lambda *_: None})
+    return subclass(official_client(NOWHERE).configuration)
+
+
+REFUSED = {
+    "assert_hostname; set tls_server_name": lambda: official_client(NOWHERE, assert_hostname="other.test"),
+    "together with an https proxy": lambda: official_client(NOWHERE, assert_hostname=False, proxy=NOWHERE),
+    "host is not an http or https address": lambda: official_client("127.0.0.1:1"),
+    "SOCKS proxy": lambda: with_pool(type("SOCKSProxyManager", (urllib3.PoolManager,), {})()),
+    "pool manager, a Custom": lambda: with_pool(type("Custom", (urllib3.PoolManager,), {})()),
+    "client's ssl_context": lambda: with_pool(urllib3.PoolManager(ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))),
+    "assert_fingerprint, key_password": lambda: with_pool(
+        urllib3.PoolManager(key_password="s3cret", assert_fingerprint="00")
+    ),
+    "proxy_ssl_context": lambda: with_pool(
+        urllib3.ProxyManager(NOWHERE, proxy_ssl_context=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    ),
+    "wraps ApiClient.call_api": subclassed,
+    "ApiClient.update_params_for_auth": lambda: wrapped(lambda client: client, "update_params_for_auth"),
+    "RESTClientObject.request": lambda: wrapped(lambda client: client.rest_client, "request"),
+    "pool_manager.urlopen": lambda: wrapped(lambda client: client.rest_client.pool_manager, "urlopen"),
+}
+
+
+@pytest.mark.parametrize("message", REFUSED)
+def test_settings_that_cannot_be_honoured(message):
+    """When the client has a setting that our requests would bypass, it should be refused at once, without a loop."""
+    with pytest.raises(ConfigError, match=message) as caught:
+        Borrowed(REFUSED[message]())
+    assert "s3cret" not in str(caught.value)
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
+async def test_a_client_that_runs_commands_in_pods(server):
+    """When `kubernetes.stream` is using the client or has used it, or a subclass changes something else, it should be accepted."""
+    servers = []
+    subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})
+    client = subclass(official_client(server.url).configuration)
+    api = kubernetes.client.CoreV1Api(client)
+
+    def during_the_call(_):
+        servers.append(Borrowed(api).server)
+        raise InterruptedError
+
+    client.configuration.api_key["authorization"] = "Bearer t"
+    client.configuration.refresh_api_key_hook = during_the_call
+    with pytest.raises(InterruptedError):
+        kubernetes.stream.stream(api.connect_get_namespaced_pod_exec, "a", "default")
+    assert [*servers, Borrowed(api).server] == [server.url] * 2
+
+
+@pytest.mark.parametrize("setting", ["ssl_ca_cert", "cert_file"])
+async def test_files_that_cannot_be_loaded(setting):
+    """When a certificate cannot be loaded, entering should fail, name the setting, and not quote its value."""
+    borrowed = Borrowed(official_client(NOWHERE, **{setting: "s3cret"}))
+    with pytest.raises(ConfigError, match=f"cannot load the client's {setting}") as caught:
+        await borrowed.__aenter__()
+    assert "s3cret" not in str(caught.value)
+
+
+async def test_what_is_no_blocking_client():
+    """When the argument is something else, or a client without a server, it should say what is needed."""
+    async with open_client("kubernetes_asyncio", NOWHERE) as asynchronous:
+        for wrong in (None, NOWHERE, kubernetes.client.CoreV1Api, kubernetes.client.Configuration(), asynchronous):
+            with pytest.raises(TypeError, match="an ApiClient of the package `kubernetes` is needed"):
+                Borrowed(wrong)
+    with pytest.raises(ValueError, match="has no server"):
+        Borrowed(kubernetes.client.ApiClient(kubernetes.client.Configuration()))
