@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from typing import Any, TypeAlias
 
 from informer.client.http import api_client, pool
+from informer.client.http.lazy_client import current_client
 from informer.client.http.single_request import request
 from informer.client.lister_watcher import CallsApi
 from informer.controller.leaderelection.clock import LeaseClock
@@ -47,6 +48,8 @@ class Lease:
         self._api = api
         self._idle_api: Any = None
         """An idle client to reuse. Concurrent requests use separate clients, so that a failure only closes its own."""
+        self._idle_original: Any = None
+        """The client of which `_idle_api` is a copy."""
         self._namespace, self._name = namespace, name
         self._identity, self._duration = identity, duration
         self.request_timeout = self._release_timeout = request_timeout
@@ -184,6 +187,11 @@ class Lease:
 
     async def _request(self, method: str, name: str | None, body: Any = None) -> Mapping[str, Any]:
         api, self._idle_api = self._idle_api, None
+        original = current_client(self._api)
+        # If the program has meanwhile asked for a lazy `ApiClient`, that client's headers apply to the Lease too.
+        if original is not self._idle_original:
+            await self._disconnect(api)
+            api = None
         api = api or await api_client.with_own_connections(self._api)
         path, answered = _LEASES.path(self._namespace, name), False
         try:
@@ -202,6 +210,7 @@ class Lease:
                 self._on_reconnect()
             if answered and self._idle_api is None:
                 self._idle_api = api
+                self._idle_original = original
             else:  # The next request creates a new client, which also picks up any renewed certificate.
                 await self._disconnect(api)
         return _decode(f"{method} lease {self}", text)

@@ -83,7 +83,7 @@ def _scan(cluster: Cluster, checkout: Path, namespace: str) -> dict[str, float]:
 
 async def _measure_all(other: Path, objects: int, rounds: int) -> dict[str, list[dict[str, float]]]:
     contestants = {
-        "small_client": Contestant("with_informer", options=("small_client",)),
+        "lazy_api": Contestant("with_informer", options=("lazy_api",)),
         "default": Contestant("with_informer", scans=True),
         "other": Contestant("with_informer", other, scans=True),
         "kopf": Contestant("with_kopf"),
@@ -113,7 +113,7 @@ def _cell(runs: dict[str, list[dict[str, float]]], name: str, row: str) -> str:
 def document(results: dict[str, Any]) -> str:
     """Return the table and its method, in Markdown."""
     runs, other = results["runs"], results["other"]
-    lines = [f"| | with `small_client=True` | by default | {other} | kopf {results['kopf']} |"]
+    lines = [f"| | with `lazy_api=True` | by default | {other} | kopf {results['kopf']} |"]
     lines += ["| --- | --: | --: | --: | --: |"]
     lines += [
         f"| {title} | {' | '.join(_cell(runs, name, row) for name in runs)} |" for row, (title, _) in ROWS.items()

@@ -1,4 +1,4 @@
-"""The operator of the benchmark. Its arguments are the numbers of Websites, the scene, and optionally `small_client`."""
+"""The operator of the benchmark. Its arguments are the numbers of Websites, the scene, and optionally `lazy_api`."""
 
 import asyncio
 import os

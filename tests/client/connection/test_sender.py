@@ -1,0 +1,154 @@
+"""The small client of `open_sender`. `test_login.py` and `tests/security` run their tests against it too."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pickle
+import subprocess
+import sys
+from contextlib import AsyncExitStack
+
+import pytest
+
+from informer import ApiListerWatcher, ConfigError, ListOptions, WatchOptions, connect
+from informer.client.connection import open_sender
+from informer.client.connection.borrowed import Borrowed
+from informer.client.http.api_client import send, with_own_connections
+from informer.client.http.single_request import request
+from informer.testing import FakeApiServer
+from tests.client.connection.test_login import authority, path, server, status  # noqa: F401 - fixtures
+from tests.clients import SENDERS, official_client
+from tests.kubeconfigs import NOWHERE, write
+from tests.security.tls import tls_front
+from tests.support import PODS
+
+# ruff: noqa: F811 - the fixtures above
+
+
+@pytest.mark.parametrize(
+    ("method", "body", "content_type"),
+    [
+        ("POST", {}, "application/json"),
+        ("DELETE", {"preconditions": {"uid": "u"}}, "application/json"),
+        ("PATCH", {"a": ["é", None, 1.5, 2**70]}, "application/merge-patch+json"),
+        ("PATCH", [{"op": "remove", "path": "/a"}], "application/json-patch+json"),
+        ("PATCH", b"a: 1", "application/apply-patch+yaml; charset=utf-8"),
+    ],
+)
+async def test_the_same_request(server, path, method, body, content_type):
+    """When both clients send a write, the server should see no difference, except in the version of the user agent."""
+    write(path, f"{server.url}/prefix/", me={"token": "t", "as": "zoë", "as-groups": ["a", "b"]})
+    options = {"body": body, "content_type": content_type, "query": {"fieldManager": "a/b é&+%2F"}, "timeout": 5}
+    async with connect(path) as theirs, open_sender(path) as ours:
+        expected, found = [await request(api, method, "/a%20b%2Fc", **options) for api in (theirs, ours)]
+    assert found == expected
+    expected, found = (
+        sorted((name, value.partition("/")[0] if name == "User-Agent" else value) for name, value in headers.items())
+        for headers in server.headers
+    )
+    assert found == expected
+
+
+async def test_token_file(server, path):
+    """When a token file changes, it should be read within a minute or after a 401, also for a Lease's own connection."""
+    file = path.with_name("token")
+    file.write_text("1\n")
+    path.with_name(".netrc").write_text("default login a password b")
+    async with open_sender(write(path, server.url, me={"tokenFile": "token", "as": "viewer"})) as api:
+        second = await with_own_connections(api)
+        assert second.rest_client.pool_manager is not api.rest_client.pool_manager
+        await status(api)
+        file.write_text("2")
+        await asyncio.sleep(61)
+        await status(second)
+        file.write_text("3")
+        server.refused = {"2"}
+        assert await status(api) == 200
+        await second.rest_client.close()
+    assert server.tokens == ["1", "2", "2", "3"]
+    assert [headers["Impersonate-User"] for headers in server.headers] == ["viewer"] * 4
+
+
+@pytest.mark.parametrize("kind", SENDERS)
+async def test_new_certificates(server, path, authority, kind):
+    """When certificate and key are replaced one after the other, it should change over once they fit, and keep its watches."""
+    old, new = authority.issue("old"), authority.issue("new")
+    async with tls_front(server.url, authority.server_context()) as front:
+        if kind == "sender":
+            cluster = {"server": front.url, "certificate-authority": authority.root.cert}
+            opener = open_sender(write(path, cluster, me={"client-certificate": old.cert, "client-key": old.key}))
+        else:
+            files = {"ssl_ca_cert": str(authority.root.cert), "cert_file": str(old.cert), "key_file": str(old.key)}
+            opener = Borrowed(official_client(front.url, **files))
+        async with opener as api:
+            watch = await send(api, "GET", "/", query={"watch": "1"}, headers={}, timeout=None)
+            new.cert.replace(old.cert)
+            await asyncio.sleep(61)
+            await status(api)
+            new.key.replace(old.key)
+            await status(api)
+            server.events.put_nowait("still there")
+            assert b"still there" in await watch.content.readline()
+            watch.close()
+    assert front.peers == ["old", "old", "new"]
+
+
+@pytest.mark.parametrize("kind", SENDERS)
+async def test_many_watches(path, kind):
+    """When 200 watches are open on one sender, each should get its events, and other requests should still be answered."""
+    async with FakeApiServer([PODS]) as fake, AsyncExitStack() as stack:
+        opener = open_sender(write(path, fake.url)) if kind == "sender" else Borrowed(official_client(fake.url))
+        source = ApiListerWatcher(await stack.enter_async_context(opener), PODS)
+        options = WatchOptions(resource_version=(await source.list(ListOptions())).resource_version)
+        watches = [await stack.enter_async_context(source.watch(options)) for _ in range(200)]
+        fake.create(PODS, {"metadata": {"name": "a", "namespace": "default"}})
+        assert len((await source.list(ListOptions())).items) == 1
+        assert len(await asyncio.gather(*(anext(aiter(watch)) for watch in watches))) == 200
+
+
+async def test_a_config_error(path):
+    """When the kubeconfig cannot be used, it should raise the error of `connect`, with no frame that holds a secret."""
+    write(path, me={"tokenFile": "missing", "password": "s3cret"})
+    with pytest.raises(ConfigError) as expected:
+        await connect(path).__aenter__()
+    with pytest.raises(ConfigError) as caught:
+        await open_sender(path).__aenter__()
+    for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):
+        assert isinstance(error, FileNotFoundError)
+        assert (str(error), error.__context__) == (str(expected.value), None)
+    assert not any("s3cret" in repr(entry.locals) for entry in caught.traceback[1:])
+
+
+IMPORTS = """
+import asyncio, os, sys
+from eviction import Drainer
+from informer.cli.main import main
+from informer.client.connection import kubeconfig
+from informer.controller import Manager
+
+async def start():
+    async with Manager("a", leader_election=False, port=None, lazy_api=True) as manager:
+        Drainer(manager.factory, wake=print)
+
+kubeconfig._SERVICE_ACCOUNT = sys.argv[1]
+if sys.argv[2] != "pod without a token":
+    asyncio.run(start())
+print(main(["scan", "pods"]), *sorted({"kubernetes_asyncio", "yaml"} & sys.modules.keys()))
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("place", ["pod", "pod without a token", "kubeconfig"])
+def test_imports(path, authority, place):
+    """When a lazy manager or a command connects, or a command fails to, it should not import kubernetes-asyncio."""
+    variables = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "1"}
+    path.with_name("ca.crt").write_bytes(authority.root.cert.read_bytes())
+    if place == "pod":
+        path.with_name("token").write_text("t")
+    elif place == "kubeconfig":
+        variables = {"KUBECONFIG": str(write(path))}
+    command = [sys.executable, "-c", IMPORTS, path.parent, place]
+    done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=True, timeout=120)
+    assert done.stdout.split() == ["2"]
+    assert ("no token at" if place == "pod without a token" else NOWHERE) in done.stderr
