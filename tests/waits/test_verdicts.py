@@ -10,9 +10,11 @@ from datetime import timedelta
 import pytest
 from kubernetes_asyncio.client import BatchV1Api, V1Job
 
-from informer import QuarantinedError, WaitError, conditions, wait_for, wait_for_deletion
+from informer import QuarantinedError, Resource, WaitError, conditions, wait_for, wait_for_deletion
 from informer.resources import JOBS, NODES
 from tests.waits.objects import COMPLETE, FAILED, begin, job, now, serving_a_job, set_status
+
+UNSCOPED_JOBS = Resource("batch", "v1", "jobs", namespaced=False)
 
 
 @dataclass
@@ -181,6 +183,15 @@ async def test_models() -> None:
                 await wait_for(api, JOBS, "migrate", bool, model=Run, namespace="shop", timeout=seconds)
 
 
+async def test_malformed() -> None:
+    """When the object is not valid JSON, a wait for its deletion should raise, and not take it for deleted."""
+    async with serving_a_job() as (server, api):
+        raw = b'{"metadata":{"name":"bad","namespace":"shop","uid":"1","resourceVersion":"1"},"spec":tru}'
+        server.put_raw(JOBS, "bad", raw, namespace="shop")
+        with pytest.raises(QuarantinedError, match="not valid JSON"):
+            await wait_for_deletion(api, JOBS, "bad", namespace="shop", timeout=600)
+
+
 async def test_cancelled() -> None:
     """When the caller is cancelled, it should leave no watch and no task."""
     async with serving_a_job() as (server, api):
@@ -204,6 +215,8 @@ async def test_cancelled() -> None:
         ({"namespace": ""}, ValueError, "is namespaced"),
         ({"namespace": "Shop"}, ValueError, "no name of one namespace"),
         ({"resource": NODES}, ValueError, "cluster-scoped"),
+        ({"resource": UNSCOPED_JOBS, "namespace": ""}, ValueError, "remove namespaced=False"),
+        ({"resource": UNSCOPED_JOBS, "namespace": "", "timeout": 0}, ValueError, "remove namespaced=False"),
         ({"resource": "jobs"}, TypeError, "a Resource is needed"),
         ({"timeout": timedelta(seconds=3)}, TypeError, "number of seconds"),
         ({"timeout": float("nan")}, ValueError, "NaN"),
