@@ -81,15 +81,20 @@ async def play(stage: Stage, resource: Resource, seed: int) -> None:
             await stage.cluster.shell(f"kubectl rollout undo {resource}/{name} -n {stage.namespace} || true")
         await settle(rng.choice([0, 1, 4]))  # Whether this succeeds only varies the history.
 
-    repair = {"progressDeadlineSeconds": 600} if is_deployment else {}
+    # If a Deployment is scaled to the size that a rollout has just given its only active ReplicaSet, the controller of
+    # 1.34 stops rolling until the next scaling. The repair therefore scales to a size that no history uses.
+    repair = {"progressDeadlineSeconds": 600, "replicas": 5} if is_deployment else {}
     if resource is STATEFUL_SETS:
         repair = {"updateStrategy": {"rollingUpdate": {"partition": 0}}}
     await stage.update(resource, name, "repaired", **repair)
+    for _ in range(int(GIVE_UP_SECONDS / 2)):
+        if await settle(2):
+            break
+        for pod in await stage.pods(f"app={name}"):  # A StatefulSet never replaces an unready pod: kubernetes#67250
+            if pod["metadata"]["annotations"]["realapi/ready-after"] == "never":
+                await stage.cluster.delete(PODS, pod["metadata"]["name"], namespace=stage.namespace)
+    await stage.wait(resource, name, rolled_out, timeout=2)  # After a failure, this says what is stuck.
     async with asyncio.timeout(GIVE_UP_SECONDS):
-        while not await settle(2):
-            for pod in await stage.pods(f"app={name}"):  # A StatefulSet never replaces an unready pod: kubernetes#67250
-                if pod["metadata"]["annotations"]["realapi/ready-after"] == "never":
-                    await stage.cluster.delete(PODS, pod["metadata"]["name"], namespace=stage.namespace)
         await (await stage.kubectl(f"rollout status {resource}/{name}")).ends(0, "")
     await stage.delete(resource, name)
 
