@@ -1,0 +1,113 @@
+"""The blocking waits run the asyncio ones. These tests cover what the thread in between adds."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import pytest
+from kubernetes_asyncio.client import V1Job
+
+import informer
+from informer import InformerError, WaitError, blocking, conditions
+from informer.resources import JOBS
+from informer.testing import FakeApiServer
+from tests.waits.objects import COMPLETE, FAILED, job, set_status
+
+
+@pytest.fixture
+def server():
+    with FakeApiServer([JOBS]) as made:
+        made.create(JOBS, job())
+        yield made
+
+
+@pytest.fixture
+def connection(server, tmp_path):
+    with blocking.connect(server.kubeconfig(tmp_path / "config")) as made:
+        yield made
+
+
+def wait(client, condition=conditions.job_succeeded, name="migrate", **arguments):
+    return blocking.wait_for(client, JOBS, name, condition, **{"namespace": "shop", "timeout": 120, **arguments})
+
+
+def test_calling_thread(server, connection) -> None:
+    """When the condition blocks on another call, it should work, because it runs in the calling thread."""
+    threads = set()
+
+    def condition(obj: V1Job) -> bool:
+        threads.add(threading.current_thread())
+        set_status(server, COMPLETE)
+        wait(connection)
+        return conditions.job_succeeded(obj)
+
+    assert wait(connection, condition, model=V1Job).status.conditions[0].type == "Complete"
+    assert threads == {threading.current_thread()}
+
+
+def test_failures(server, connection) -> None:
+    """When a wait fails, it should raise what the asyncio form raises."""
+    with pytest.raises(TimeoutError, match="active=1"):
+        wait(connection, timeout=0)
+    with pytest.raises(TimeoutError, match="it does not exist"):
+        wait(connection, name="later", wait_for_creation=True, timeout=0)
+    set_status(server, FAILED)
+    with pytest.raises(WaitError, match="too many retries"):
+        wait(connection)
+    server.forbid(JOBS)
+    with pytest.raises(informer.SyncError, match="403"):
+        wait(connection, timeout=0)
+
+
+def test_recheck(connection) -> None:
+    """When a recheck period is given, it should call the condition again although nothing changes."""
+    answers = [True, False, False]
+    wait(connection, lambda _: answers.pop(), recheck_period=0.01)
+    assert answers == []
+
+
+def test_deletion(server, connection) -> None:
+    """When the object exists it should time out, and when it is gone or is another object it should return."""
+    with pytest.raises(TimeoutError, match="still exists"):
+        blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", timeout=0)
+    blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", uid="an-earlier-one", timeout=120)
+    server.delete(JOBS, "migrate", namespace="shop")
+    blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", timeout=120)
+
+
+def test_interrupted(connection) -> None:
+    """When Ctrl-C interrupts the condition or the connection is closed, it should end the wait."""
+
+    def interrupted(_):
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        wait(connection, interrupted)
+    with pytest.raises(InformerError, match="it was closed"):
+        wait(connection, lambda _: connection.close())
+
+
+def test_asynchronous_condition(connection) -> None:
+    """When the condition is or returns a coroutine, it should raise, because a coroutine would count as true."""
+
+    async def never(_):
+        return False
+
+    with pytest.raises(TypeError, match=r"use informer\.wait_for"):
+        wait(connection, never)
+    with pytest.raises(TypeError, match="nothing awaits"):
+        wait(connection, lambda obj: never(obj))  # noqa: PLW0108 - the lambda hides that it is asynchronous
+
+
+@pytest.mark.long
+def test_official_client(server) -> None:
+    """When the official client is passed, it should leave no thread, and the asyncio form should name this one."""
+    client = pytest.importorskip("kubernetes.client")
+    set_status(server, COMPLETE)
+    before = {*threading.enumerate()}
+    with client.ApiClient(client.Configuration(host=server.url)) as api:
+        assert isinstance(wait(client.BatchV1Api(api), model=client.V1Job), client.V1Job)
+        with pytest.raises(TypeError, match=r"informer\.blocking\.wait_for"):
+            asyncio.run(informer.wait_for(api, JOBS, "migrate", bool, namespace="shop", timeout=0))
+    assert {*threading.enumerate()} <= before
