@@ -1,0 +1,80 @@
+"""The programs of the page on waiting do what the page says."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer import WaitError, wait_for
+from informer.conditions import pod_ready
+from informer.resources import DEPLOYMENTS, JOBS, PODS
+from informer.testing import FakeApiServer
+from tests.controller.managing import Calls
+from tests.controller.operating import EVENTS, WEBSITES, operating, website
+from tests.docs.pages import blocks, program
+from tests.waits.objects import COMPLETE, FAILED, condition, job, set_status
+
+DONE = {"observedGeneration": 1, "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1, "conditions": None}
+STUCK = {
+    **DONE,
+    "availableReplicas": 0,
+    "conditions": [condition("Progressing", "False", reason="ProgressDeadlineExceeded")],
+}
+
+
+@pytest.mark.long
+def test_blocking(capsys) -> None:
+    """When the Job has completed it should print the time, and when it has failed it should raise."""
+    client = pytest.importorskip("kubernetes.client")
+    wait_for_migration = program("waiting", "wait_for_migration")["wait_for_migration"]
+    with FakeApiServer([JOBS]) as server, client.ApiClient(client.Configuration(host=server.url)) as api:
+        server.create(JOBS, job(status={**COMPLETE, "completionTime": "2026-01-01T00:00:00Z"}))
+        wait_for_migration(client.BatchV1Api(api))
+        assert capsys.readouterr().out == "completed at 2026-01-01T00:00:00Z\n"
+        set_status(server, FAILED)
+        with pytest.raises(WaitError):
+            wait_for_migration(client.BatchV1Api(api))
+
+
+async def test_rollout() -> None:
+    """When a rollout is paused, stuck or done, it should tell these apart."""
+    check_rollout = program("waiting", "check_rollout")["check_rollout"]
+    async with FakeApiServer([DEPLOYMENTS]) as server, server.api_client() as api:
+        server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"paused": True}})
+        assert "after 60 s: it is paused" in await check_rollout(api)
+        for status, expected in ((STUCK, "failed: ProgressDeadlineExceeded"), (DONE, "rolled out")):
+            server.patch(DEPLOYMENTS, "web", {"status": status}, namespace="shop")
+            assert await check_rollout(api) == expected
+
+
+async def test_message() -> None:
+    """When the page quotes the message of a timeout, it should be the real one."""
+    waiting = {"reason": "ImagePullBackOff", "message": 'Back-off pulling image "web:9"'}
+    status = {
+        "phase": "Pending",
+        "conditions": [condition("Ready", "False", reason="ContainersNotReady")],
+        "containerStatuses": [{"name": "web", "state": {"waiting": waiting}}],
+    }
+    async with FakeApiServer([PODS]) as server, server.api_client() as api:
+        server.create(PODS, {"metadata": {"name": "web", "namespace": "shop"}, "status": status})
+        with pytest.raises(TimeoutError) as raised:
+            await wait_for(api, PODS, "web", pod_ready, namespace="shop", timeout=60)
+    assert blocks("waiting", "text") == [f"TimeoutError: {raised.value}\n"]
+
+
+async def test_operator() -> None:
+    """When the Deployment's status changes, the Website's condition should follow without a requeue."""
+    add_website_controller = program("waiting", "add_website_controller")["add_website_controller"]
+    async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:
+        server.create(WEBSITES, website(image="web:1"))
+
+        async def reason() -> str:
+            await asyncio.sleep(5)
+            return server.get(WEBSITES, "a", namespace="shop")["status"]["conditions"][0]["reason"]
+
+        async with operating(server, Calls(), lambda manager, _: add_website_controller(manager), name="idle"):
+            assert await reason() == "RollingOut"
+            for status, expected in ((STUCK, "ProgressDeadlineExceeded"), (DONE, "RolledOut")):
+                server.patch(DEPLOYMENTS, "a", {"status": status}, namespace="shop")
+                assert await reason() == expected
