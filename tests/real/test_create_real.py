@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from functools import partial
+
 import pytest
+from kubernetes_asyncio.client import ApiException
 from prometheus_client import CollectorRegistry
 
 from informer import ApiError, InformerOptions
 from informer.controller import Condition, Manager
+from informer.controller.writes.record.pool import MIN_LIFETIME_SECONDS
 from informer.controller.writes.send.writer import Writer
-from informer.resources import CONFIG_MAPS, DEPLOYMENTS, PODS, SERVICE_ACCOUNTS
+from informer.resources import CONFIG_MAPS, DEPLOYMENTS, PODS, SERVICE_ACCOUNTS, STATEFUL_SETS
 from tests.controller.operating import owners
 from tests.docs.pages import program
-from tests.real.clusters import Cluster
+from tests.real.clusters import Cluster, wait_until
 from tests.real.shop import container, deployment, shop
 from tests.real.test_writes_real import OWNERS, Place, during_a_run
 
@@ -109,3 +115,72 @@ async def test_an_object_without_managed_fields(core: Cluster, place: Place):
             await context.apply(DEPLOYMENTS, body, adopt=True)
         result = await context.apply(DEPLOYMENTS, body, adopt=True, take_fields_of=["before-first-apply"])
     assert container(result)["env"] == env
+
+
+async def test_a_pool_that_keeps_losing_workers(core: Cluster, place: Place, caplog):
+    """When workers of the page's program are deleted and fail at once, round after round, none should be slowed down."""
+    names = program("howto/create", "add_worker_controller")
+    widgets = names["WEBSITES"] = await core.widgets()
+    await place.until(SERVICE_ACCOUNTS, lambda found: "default" in found)
+    await place.create(widgets, "w", spec={"workers": 6})
+
+    def live(found):
+        return sorted(name for name, pod in found.items() if not pod["metadata"].get("deletionTimestamp"))
+
+    async def fail_until_replaced(victims):
+        with suppress(ApiException):  # repeated, because a slow kubelet may still report the pod as running
+            failed = {"status": {"phase": "Failed"}}
+            await core.patch(PODS, victims[0], failed, namespace=place.name, subresource="status")
+        return len({*live(await place.objects(PODS))} - {*victims}) == 6
+
+    options = InformerOptions(registry=CollectorRegistry())
+    quiet = {"leader_election": False, "port": None, "handle_signals": False, "on_fatal": print}
+    manager = Manager("workers", api=core.client, options=options, **quiet)
+    await manager.start()
+    try:
+        names["add_worker_controller"](manager)
+        await place.until(PODS, lambda found: len(live(found)) == 6)
+        for _ in range(7):
+            await asyncio.sleep(MIN_LIFETIME_SECONDS + 1)
+            victims = live(await place.objects(PODS))[:3]
+            await asyncio.gather(*(place.delete(PODS, name) for name in victims[1:]))
+            await wait_until(partial(fail_until_replaced, victims))
+    finally:
+        await manager.stop()
+    assert "keeps repeating" not in caplog.text
+
+
+async def test_names_that_are_taken(core: Cluster, place: Place, monkeypatch):
+    """When a name beside generateName is taken, it should raise at once if it is fixed, and else draw another."""
+    await place.create(CONFIG_MAPS, "c-taken")
+    drawn = iter(["c-taken", "c-taken", "c-fresh"])
+    monkeypatch.setattr("informer.controller.writes.verbs.create._generate_name", lambda _: next(drawn))
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        with pytest.raises(ApiError, match="409 AlreadyExists") as caught:
+            await context.create(CONFIG_MAPS, {"metadata": {"name": "c-taken", "generateName": "c-"}})
+        assert caught.value.retry_after == 1
+        assert (await context.create(CONFIG_MAPS, {"metadata": {"generateName": "c-"}})).name == "c-fresh"
+
+
+async def test_a_stateful_set_that_changes_to_on_delete(core: Cluster, place: Place):
+    """When the updateStrategy changes to OnDelete, the error should name a patch, but not for an immutable field."""
+    spec = deployment(shop(replicas=0))["spec"]
+    spec = {name: spec[name] for name in ("replicas", "selector", "template")}
+
+    def body(**more):
+        return {"metadata": {"name": "db"}, "spec": spec | more}
+
+    on_delete = body(serviceName="db", updateStrategy={"type": "OnDelete"})
+    async with during_a_run(core.client, OWNERS, place.name) as (context, _):
+        await context.apply(STATEFUL_SETS, body(serviceName="db"))
+        with pytest.raises(ApiError, match=r'422.*patch_object\(\) with .*"type": …, "rollingUpdate": None'):
+            await context.apply(STATEFUL_SETS, on_delete)
+        cure = {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None}}}
+        await context.patch_object(STATEFUL_SETS, "db", cure)
+        assert (await context.apply(STATEFUL_SETS, on_delete))["spec"]["updateStrategy"] == {"type": "OnDelete"}
+
+        await context.apply(DEPLOYMENTS, body())
+        without_selector = {"metadata": {"name": "db"}, "spec": {"replicas": 0, "template": spec["template"]}}
+        with pytest.raises(ApiError, match="422.*immutable") as caught:
+            await context.apply(DEPLOYMENTS, without_selector)
+        assert "patch_object" not in str(caught.value)
