@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
@@ -175,3 +176,12 @@ def test_jobs():
     """When the loop runs a job in its default executor, it should use a daemon thread."""
     with started() as thread:
         assert thread.run(lambda _: asyncio.to_thread(threading.current_thread)).daemon
+
+
+def test_open_sockets():
+    """When a connection is still open at the end, as one in its TLS shutdown is, it should close that socket."""
+    ours, theirs = socket.socketpair()
+    with theirs, started() as thread:
+        thread.run(lambda _: asyncio.get_running_loop().create_connection(asyncio.Protocol, sock=ours))
+        thread.close()
+        assert ours.fileno() == -1
