@@ -1,0 +1,104 @@
+"""The programs of docs/blocking.md, and the README's blocking program. Its WSGI application also runs in tests/real."""
+
+import signal
+
+import pytest
+
+from eviction import DrainError
+from informer import blocking
+from informer.resources import NAMESPACES
+from informer.testing import FakeApiServer
+from informer.testing.eviction import NODES, PODS
+from tests.blocking.support import eventually, no_thread_left
+from tests.blocking.support import program as running
+from tests.docs.pages import README, blocks, program
+
+
+def pod(name, address):
+    metadata = {"name": name, "namespace": "shop", "labels": {"app": "web"}}
+    spec = {"nodeName": "one", "containers": [{"name": "main"}]}
+    return {"metadata": metadata, "spec": spec, "status": {"phase": "Running", "podIP": address}}
+
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    with no_thread_left(), FakeApiServer([PODS, NODES, NAMESPACES]) as server:
+        monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "kubeconfig")))
+        server.create(PODS, pod("web-1", "10.0.0.1"))
+        yield server
+
+
+@pytest.fixture
+def client(server):
+    with blocking.connect() as client:
+        yield client
+
+
+def source(page, function, call):
+    (text,) = [text for text in blocks(page) if f"def {function}(" in text]
+    return f"{text}\n{call}"
+
+
+@pytest.mark.long
+def test_readme(server):
+    """When the README's blocking program runs, it should print the existing pod and a new one until Ctrl-C."""
+    call = "try:\n    print_new_pods()\nexcept KeyboardInterrupt:\n    pass"
+    with running(source(README, "print_new_pods", call)) as process:
+        assert process.stdout.readline() == "1 pods\n"
+        assert process.stdout.readline() == "added: shop/web-1\n"
+        server.create(PODS, pod("web-2", ""))
+        assert process.stdout.readline() == "added: shop/web-2\n"
+        process.send_signal(signal.SIGINT)
+
+
+@pytest.mark.long
+def test_official_client(server):
+    """When the first program runs, it should print each pod's node from the official client's class."""
+    pytest.importorskip("kubernetes")
+    with running(source("blocking", "print_nodes", "print_nodes()")) as process:
+        assert process.stdout.read() == "web-1 one\n"
+
+
+def test_service(server, client):
+    """When pods come, change and go, it should keep the addresses up to date, and be unready after closing."""
+    backends = program("blocking", "Backends")["Backends"](client)
+    eventually(lambda: backends.addresses() == ["10.0.0.1"])
+    assert backends.ready()[0] == 200
+    server.create(PODS, pod("web-2", ""))
+    server.patch(PODS, "web-2", {"status": {"podIP": "10.0.0.2"}}, namespace="shop")
+    server.delete(PODS, "web-1", namespace="shop")
+    eventually(lambda: backends.addresses() == ["10.0.0.2"])
+    backends.close()
+    assert backends.ready()[0] == 503
+
+
+@pytest.mark.long
+def test_loop(server):
+    """When a deletion is missed and the version expires, it should still print it, and end on SIGTERM."""
+    with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
+        assert process.stdout.readline() == "web-1 Running\n"
+        eventually(server.open_watches)
+        with server.drop_events():
+            server.delete(PODS, "web-1", namespace="shop")
+        server.expire_watches()
+        assert process.stdout.readline() == "web-1 was deleted\n"
+        process.terminate()
+
+
+def test_drain(server, client):
+    """When a drain fails, it should undo its own cordon and leave that of someone else."""
+    server.create(NODES, {"metadata": {"name": "one"}, "spec": {}})
+    server.create(NODES, {"metadata": {"name": "two"}, "spec": {"unschedulable": True}})
+    with pytest.raises(DrainError, match="web-1"):
+        program("blocking", "drain_or_undo")["drain_or_undo"](client, ["one", "two"])
+    assert [bool(node["spec"].get("unschedulable")) for node in server.objects(NODES)] == [False, True]
+
+
+def test_wsgi(server, client, monkeypatch):
+    """When the hook has run, it should answer requests from the cache."""
+    server.create(NAMESPACES, {"metadata": {"name": "shop"}})
+    monkeypatch.setattr(blocking, "connect", lambda: client)
+    names = program("blocking", "application")
+    names["post_worker_init"](None)
+    assert names["application"]({}, lambda *_: None) == [b"shop\n"]
+    assert len(server.lists(NAMESPACES)) == 1
