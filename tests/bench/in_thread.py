@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import json
+import os
 import sys
 import threading
 import time
@@ -163,4 +164,5 @@ def measure(way: str, kubeconfig: str, go: str, objects: int, bursts: Bursts, *,
 if __name__ == "__main__":
     spec = json.loads(sys.argv[1])
     del spec["row"]
-    print(json.dumps(measure(**spec)))
+    print(json.dumps(measure(**spec)), flush=True)
+    os._exit(0)  # A normal exit aborts if the official client's thread is still inside pydantic.
