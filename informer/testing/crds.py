@@ -23,7 +23,7 @@ def install(cluster: FakeCluster, name: str, crd: Mapping[str, Any] | None, serv
         served: All resources that the cluster serves.
     """
     try:
-        wanted = {} if crd is None else _served_versions(crd["spec"])
+        wanted = {} if crd is None else _served_versions(name, crd["spec"])
     except (AttributeError, LookupError, TypeError, ValueError):
         return  # the fake validates no schema, so a malformed CRD is stored, but it is never established
     present = {resource.version: resource for resource in served if f"{resource.plural}.{resource.group}" == name}
@@ -37,9 +37,11 @@ def install(cluster: FakeCluster, name: str, crd: Mapping[str, Any] | None, serv
         cluster.patch(CRDS, name, {"status": _established(crd)})
 
 
-def _served_versions(spec: Mapping[str, Any]) -> Mapping[Resource, Collection[str]]:
+def _served_versions(name: str, spec: Mapping[str, Any]) -> Mapping[Resource, Collection[str]]:
     """Return the resource of each served version, with the names of its subresources."""
     names = spec["names"]
+    if name != f"{names['plural']}.{spec['group']}":
+        raise ValueError("the name of a CRD must be plural.group")
     namespaced = {"Namespaced": True, "Cluster": False}[spec["scope"]]
     found = {}
     for version in spec["versions"]:
