@@ -1,0 +1,219 @@
+"""`Context.get`."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+import traceback
+
+import attrs
+import pydantic
+import pytest
+import yaml
+from kubernetes_asyncio.client import V1ConfigMap
+
+from informer import ApiError, Metadata, QuarantinedError, Resource
+from informer.testing import faults, match
+from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, config_map, operating, owning, website
+from tests.controller.writes.stepping import stepping
+
+WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
+VAULTS = Resource("example.test", "v1", "vaults", kind="Vault", sensitive=True)
+PASSWORD = "hunter2-hunter2"
+
+
+@attrs.frozen
+class Texts:
+    metadata: Metadata
+    data: dict[str, str]
+
+
+@attrs.frozen
+class Numbers:
+    data: dict[str, int]
+
+
+class PydanticNumbers(pydantic.BaseModel):
+    data: dict[str, int]
+
+
+@attrs.frozen
+class Validated:
+    data: dict[str, str]
+
+    def __attrs_post_init__(self):
+        raise ValueError(f"weak: {self.data}")
+
+
+@attrs.define
+class Part:
+    name: str
+    size: int
+
+
+@attrs.define
+class Spec:
+    parts: list[Part]
+
+
+@attrs.define
+class Widget:
+    spec: Spec
+
+
+@pytest.fixture(autouse=True)
+def _objects(server):
+    for resource in (SECRETS, NODES, WIDGETS, VAULTS):
+        server.add_resource(resource)
+    server.create(WEBSITES, website())
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+
+async def test_one_request(server):
+    """When an object is read, it should cost one GET even if it is cached, and the role should allow that."""
+    async with stepping(server, owning()) as step:
+        found = await step(lambda context: context.get(CONFIG_MAPS, "c"))
+        assert (found.to_dict(), step.requests) == (server.get(CONFIG_MAPS, "c", namespace="shop"), "get")
+        assert await step(lambda context: context.get(SECRETS, "missing", model=Texts)) is None
+    verbs = {name: rule["verbs"] for rule in yaml.safe_load(server.role("r"))["rules"] for name in rule["resources"]}
+    assert (verbs["secrets"], verbs["configmaps"]) == (["get"], ["get", "list", "watch"])
+
+
+async def test_scopes(server):
+    """When the object is in another namespace or in none, it should be found there."""
+    server.create(CONFIG_MAPS, config_map(namespace="other"))
+    server.create(NODES, {"metadata": {"name": "n"}})
+    async with stepping(server) as step:
+        assert (await step(lambda context: context.get(CONFIG_MAPS, "c", namespace="other"))).key == "other/c"
+        assert (await step(lambda context: context.get(NODES, "n"))).key == "n"
+
+
+@pytest.mark.parametrize("model", [Texts, V1ConfigMap])
+async def test_a_model(server, model):
+    """When a model is given, it should return an instance."""
+    async with stepping(server) as step:
+        found = await step(lambda context: context.get(CONFIG_MAPS, "c", model=model))
+    assert (type(found), found.metadata.name, found.data) == (model, "c", {"a": "b"})
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        faults.Answer(404, "<html>no route</html>", content_type="text/html"),
+        faults.status_answer(404, "NotFound", "the server could not find the requested resource"),
+        faults.status_answer(404, "NotFound", 'clusters "east" not found'),
+        faults.status_answer(403, "Forbidden", "no"),
+        faults.Answer(200, "<html>Log in</html>", content_type="text/html"),
+        faults.Answer(200, b""),
+        faults.Answer(200, config_map("another", namespace="shop")),
+        faults.NoAnswer(),
+    ],
+)
+async def test_no_proof_of_absence(server, answer):
+    """When a response neither has the object nor proves that it is missing, it should raise and not return None."""
+    server.faults.add(match("get", CONFIG_MAPS), answer)
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="GET /api/v1/namespaces/shop/configmaps/c"):
+            await step(lambda context: context.get(CONFIG_MAPS, "c"))
+
+
+async def test_an_invalid_object(server):
+    """When the object does not match its model, it should raise QuarantinedError with the field and a fix."""
+    async with stepping(server) as step:
+        with pytest.raises(QuarantinedError, match=r'shop/c exists but is quarantined: data\.a is "b"') as caught:
+            await step(lambda context: context.get(CONFIG_MAPS, "c", model=Numbers))
+    assert "kubectl patch" in caught.value.entry.fix_commands()[0]
+
+
+@pytest.mark.parametrize("resource", [SECRETS, VAULTS], ids=str)
+@pytest.mark.parametrize("model", [Numbers, PydanticNumbers, Validated, "corrupt", "error page"], ids=str)
+async def test_values_stay_secret(server, caplog, resource, model):
+    """When reading a sensitive object fails, neither the exception nor the log should contain one of its values."""
+    caplog.set_level(logging.DEBUG)
+    encoded = base64.b64encode(PASSWORD.encode()).decode()
+    metadata = {"name": "s", "namespace": "shop", "annotations": {"last-applied": PASSWORD}}
+    server.create(resource, {"metadata": metadata, "data": {"password": encoded}})
+    if model == "corrupt":
+        raw = f'{{"metadata": {{"name": "s", "namespace": "shop"}}, "data": {PASSWORD}}}'
+        server.put_raw(resource, "s", raw.encode(), namespace="shop")
+    if model == "error page":
+        server.faults.add(match("get", resource), faults.Answer(502, encoded), times=None)
+    errors = []
+
+    async def reconcile(_, context):
+        try:
+            await context.get(resource, "s", model=None if isinstance(model, str) else model)
+        except Exception as error:
+            errors.append(error)
+            raise
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(1)
+    assert type(errors[0]) is (ApiError if model == "error page" else QuarantinedError)
+    assert "shop/a failed" in caplog.text
+    problems = getattr(getattr(errors[0], "entry", None), "problems", ())
+    shown = f"{caplog.text} {traceback.format_exception(errors[0])} {vars(errors[0])} {problems}"
+    assert PASSWORD not in shown
+    assert encoded not in shown
+
+
+@pytest.mark.parametrize(
+    ("resource", "name", "options", "error", "message"),
+    [
+        (SECRETS, "", {}, ValueError, "no name of an object"),
+        (SECRETS, "..", {}, ValueError, "no name of an object"),
+        (SECRETS, "other/s", {}, ValueError, "pass the namespace separately"),
+        (SECRETS, None, {}, TypeError, "is a string, not NoneType"),
+        (SECRETS, "s", {"namespace": "a/b"}, ValueError, "no name of one namespace"),
+        (NODES, "n", {"namespace": "shop"}, ValueError, "cluster-scoped"),
+        ("secrets", "s", {}, TypeError, "a Resource is needed"),
+        (SECRETS, "s", {"model": int}, TypeError, "int"),
+    ],
+)
+async def test_mistakes(server, resource, name, options, error, message):
+    """When an argument is wrong, it should say so without a request."""
+    async with stepping(server) as step:
+        with pytest.raises(error, match=message):
+            await step(lambda context: context.get(resource, name, **options))
+        assert step.requests == ""
+
+
+async def test_an_edited_instance(server):
+    """When an instance is edited and written back, list items should keep the fields that the model lacks."""
+    parts = [{"name": "a", "size": 1, "colour": "red"}]
+    server.create(WIDGETS, {"metadata": {"name": "w", "namespace": "shop"}, "spec": {"parts": parts}})
+
+    async def grow(context):
+        widget = await context.get(WIDGETS, "w", model=Widget)
+        widget.spec.parts[0].size = 2
+        return await context.patch_object(WIDGETS, "w", widget)
+
+    async with stepping(server) as step:
+        assert (await step(grow))["spec"]["parts"] == [{"name": "a", "size": 2, "colour": "red"}]
+
+
+async def test_no_write_is_skipped(server):
+    """When an object changes after it was read, a patch back to the value that was read should still be sent."""
+
+    async def restore(context):
+        await context.get(CONFIG_MAPS, "c")
+        server.patch(CONFIG_MAPS, "c", {"data": {"a": "changed"}}, namespace="shop")
+        await context.patch_object(CONFIG_MAPS, "c", {"data": {"a": "b"}})
+
+    async with stepping(server) as step:
+        await step(restore)
+    assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"a": "b"}
+
+
+async def test_the_reconciled_object(server):
+    """When the reconciled object is read again, an exact patch should still fail for a change that came before."""
+
+    async def patch(context):
+        server.patch(WEBSITES, "a", {"spec": {"domain": "new.test"}}, namespace="shop")
+        assert (await context.get(WEBSITES, "a"))["spec"] == {"domain": "new.test"}
+        await context.patch({"spec": {"aliases": []}}, exact=True)
+
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409"):
+            await step(patch)

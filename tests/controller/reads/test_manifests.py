@@ -1,0 +1,204 @@
+"""`Context.resource_for`."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from kubernetes_asyncio.client import V1ConfigMap
+
+from informer import ApiError, Resource
+from informer.core.errors import is_gone
+from informer.resources import CUSTOM_RESOURCE_DEFINITIONS as CRDS
+from informer.testing import faults, match
+from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, website
+from tests.controller.writes.stepping import stepping
+from tests.crds import GADGETS, crd
+
+GADGET = {"apiVersion": "gadgets.test/v1", "kind": "Gadget", "metadata": {"name": "g"}}
+DISCOVERY = match(when=lambda request: request.path == "/apis/gadgets.test/v1")
+
+
+@pytest.fixture(autouse=True)
+def _objects(server):
+    for resource in (SECRETS, NODES, CRDS):
+        server.add_resource(resource)
+    server.create(WEBSITES, website())
+
+
+def discoveries(server):
+    return sum(map(DISCOVERY, server.requests))
+
+
+async def gadgets_or_error(context):
+    try:
+        return await context.resource_for(GADGET)
+    except ApiError as error:
+        return error
+
+
+async def test_built_in_kinds(server):
+    """When several reconciles ask for kinds of one API version, it should return their resources with one request."""
+    manifests = [{"apiVersion": "v1", "kind": kind} for kind in ("Node", "Secret")]
+    manifests.append(V1ConfigMap(api_version="v1", kind="ConfigMap"))
+    async with stepping(server) as step:
+        found = [await step(lambda context, one=one: context.resource_for(one)) for one in manifests]
+    assert found == [NODES, SECRETS, CONFIG_MAPS]
+    assert [one.kind for one in found] == ["Node", "Secret", "ConfigMap"]
+    assert [request.path for request in server.requests if not request.verb] == ["/api/v1"]
+
+
+@pytest.mark.parametrize("fault", [faults.Pass(), faults.status_answer(503, "ServiceUnavailable", "down")])
+async def test_no_hammering(server, fault):
+    """When a kind is missing or discovery fails, 2,000 calls in 20 seconds should send 4 requests, and then recover."""
+    server.faults.add(DISCOVERY, fault, times=None)
+
+    async def ask(context):
+        errors = []
+        for _ in range(20):
+            errors += await asyncio.gather(*(gadgets_or_error(context) for _ in range(100)))
+            await asyncio.sleep(1)
+        return errors
+
+    async with stepping(server) as step:
+        errors = await step(ask)
+        assert {error.status for error in errors} == {getattr(fault, "status", 404)}
+        assert not any(map(is_gone, errors))
+        assert discoveries(server) == 4
+        server.faults.clear()
+        server.add_resource(GADGETS)
+        assert await step(gadgets_or_error) == GADGETS
+
+
+async def test_a_failure_spares_known_kinds(server):
+    """When the search for a missing kind hangs and fails, a known kind of that API version should not be affected."""
+    server.add_resource(GADGETS)
+
+    async def ask(context):
+        await context.resource_for(GADGET)
+        await asyncio.sleep(10)
+        server.faults.add(DISCOVERY, faults.NoAnswer(), times=None)
+        missing = asyncio.create_task(context.resource_for(GADGET | {"kind": "Other"}))
+        await asyncio.sleep(1)
+        assert await context.resource_for(GADGET) == GADGETS
+        assert not missing.done()
+        with pytest.raises(ApiError, match="Timeout"):
+            await missing
+        assert await context.resource_for(GADGET) == GADGETS
+
+    async with stepping(server) as step:
+        await step(ask)
+
+
+async def test_a_removed_kind(server):
+    """When a CRD is deleted, its kind should be forgotten within five minutes."""
+    server.add_resource(GADGETS)
+    async with stepping(server) as step:
+        assert await step(gadgets_or_error) == GADGETS
+        server.remove_resource(GADGETS)
+        await asyncio.sleep(300)
+        assert "install the kind's CRD first" in str(await step(gadgets_or_error))
+
+
+@pytest.mark.parametrize("write", ["apply", "create", "get_or_create"])
+async def test_a_new_crd(server, write):
+    """When the reconcile writes the CRD of a kind that was just missing, it should be able to apply such an object."""
+    server.install_crds = True
+
+    async def install(context):
+        assert isinstance(await gadgets_or_error(context), ApiError)
+        definition = crd()
+        definition["metadata"]["ownerReferences"] = []
+        await getattr(context, write)(await context.resource_for(definition), definition)
+        await context.apply(await context.resource_for(GADGET), GADGET)
+
+    async with stepping(server) as step:
+        await step(install)
+    assert server.get(GADGETS, "g", namespace="shop")["kind"] == "Gadget"
+
+
+async def install_and_ask(context, definition=None):
+    await context.apply(CRDS, definition or crd(), owned=False)
+    return await gadgets_or_error(context)
+
+
+async def test_a_slow_crd(server):
+    """When the CRD takes five seconds to be established, it should wait, and later applies should cost no discovery."""
+
+    def slowly(context):
+        asyncio.get_running_loop().call_later(5, server.add_resource, GADGETS)
+        return install_and_ask(context)
+
+    async with stepping(server) as step:
+        assert await step(slowly) == GADGETS
+        before = discoveries(server)
+        assert await step(install_and_ask) == GADGETS
+    assert discoveries(server) == before <= 8
+
+
+async def test_a_crd_that_is_never_established(server):
+    """When the CRD is never established, it should give up, and not wait again once the CRD reports a conflict."""
+    async with stepping(server) as step:
+        assert "its CRD was not established within 13 s" in str(await step(install_and_ask))
+        assert discoveries(server) == 10
+        conflict = {"status": {"conditions": [{"type": "NamesAccepted", "status": "False"}]}}
+        server.patch(CRDS, "gadgets.gadgets.test", conflict)
+        assert "has no kind 'Gadget' in gadgets.test/v1" in str(await step(install_and_ask))
+        assert discoveries(server) == 10
+
+
+@pytest.mark.parametrize("other", [crd(kind="Gizmo"), crd(versions={"v1": False}), crd(group="other.test")])
+async def test_an_unrelated_crd(server, other):
+    """When the written CRD does not serve that group, version and kind, it should not wait."""
+    async with stepping(server) as step:
+        assert (await step(lambda context: install_and_ask(context, other))).status == 404
+    assert discoveries(server) == 1
+
+
+async def test_a_recreated_crd(server):
+    """When the reconcile recreates a CRD with another scope, it should not return the cached resource."""
+    server.install_crds = True
+    async with stepping(server) as step:
+        assert (await step(install_and_ask)).namespaced
+        server.delete(CRDS, "gadgets.gadgets.test")
+        assert not (await step(lambda context: install_and_ask(context, crd(scope="Cluster")))).namespaced
+
+
+async def test_a_sensitive_informer(server):
+    """When an informer declares the resource sensitive, the result should equal that resource."""
+    sensitive = Resource("gadgets.test", "v1", "gadgets", sensitive=True)
+    server.add_resource(GADGETS)
+    async with stepping(server, lambda manager, _: manager.factory.informer(sensitive)) as step:
+        assert await step(gadgets_or_error) == sensitive
+
+
+async def test_two_resources_of_one_kind(server):
+    """When an action has the same kind as a stored resource, it should choose the stored one."""
+    entry = {"kind": "Gadget", "namespaced": True}
+    entries = [entry | {"name": "builtgadgets", "verbs": ["create"]}, entry | {"name": "gadgets", "verbs": ["get"]}]
+    server.faults.add(DISCOVERY, faults.Answer(200, {"resources": entries}))
+    async with stepping(server) as step:
+        assert await step(gadgets_or_error) == GADGETS
+
+
+@pytest.mark.parametrize(
+    ("manifest", "error", "message"),
+    [
+        (None, TypeError, "skip the empty documents"),
+        ("kind: Secret\ndata: hunter2", TypeError, "not str$"),
+        ([GADGET], TypeError, "not list"),
+        ({"kind": "Secret", "data": "hunter2"}, ValueError, "field apiVersion$"),
+        ({"apiVersion": "v1", "kind": 1}, ValueError, "field kind"),
+        (V1ConfigMap(), ValueError, "field apiVersion"),
+        ({"apiVersion": "v1", "kind": "List", "items": []}, ValueError, "each of its items"),
+        ({"apiVersion": "../api/v1", "kind": "Secret"}, ValueError, "does not have the form"),
+        ({"apiVersion": "apps/", "kind": "Deployment"}, ValueError, "does not have the form"),
+        ({"apiVersion": "v1", "kind": "configmap"}, ApiError, "did you mean ConfigMap"),
+        ({"apiVersion": "apps", "kind": "Deployment"}, ApiError, "check the apiVersion"),
+    ],
+)
+async def test_mistakes(server, manifest, error, message):
+    """When the manifest names no valid type, it should say what is wrong."""
+    async with stepping(server) as step:
+        with pytest.raises(error, match=message):
+            await step(lambda context: context.resource_for(manifest))
