@@ -6,9 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar, overload
 
+from informer.blocking.callbacks import require_plain
 from informer.blocking.connection import Client, run
 from informer.client.lister_watcher import CallsApi
-from informer.core.functions import is_asynchronous
 from informer.core.loop_thread import CallBack
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
@@ -96,8 +96,7 @@ def wait_for(
         ValueError: The name or namespace is invalid or missing, or `recheck_period` is not positive.
     """
     verdicts.require_condition(condition)
-    if is_asynchronous(condition):
-        raise TypeError("the condition must be a plain function; for a coroutine function, use informer.wait_for")
+    require_plain(condition, "the condition")
 
     async def wait(api: CallsApi, call_back: CallBack) -> Any:
         return await verdicts.wait_for(

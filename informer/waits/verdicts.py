@@ -185,7 +185,7 @@ class _ConditionWait:
             raise WaitError(f"{self.subject} does not exist; to wait for it, pass wait_for_creation=True", "NotFound")
         if final_state is None:
             raise self._deleted("was deleted, and its final state is unknown")
-        # The write that completes an object can also remove its last finalizer, and then only the deletion shows it.
+        # The final state can be new, for example if the queue has merged the changes behind a slow condition.
         if await self._is_met(final_state):
             return True
         raise self._deleted("was deleted")

@@ -12,19 +12,20 @@ import informer
 from informer import InformerError, WaitError, blocking, conditions
 from informer.resources import JOBS
 from informer.testing import FakeApiServer
+from tests.blocking.support import no_thread_left
 from tests.waits.objects import COMPLETE, FAILED, job, set_status
 
 
 @pytest.fixture
 def server():
-    with FakeApiServer([JOBS]) as made:
+    with no_thread_left(), FakeApiServer([JOBS]) as made:
         made.create(JOBS, job())
         yield made
 
 
 @pytest.fixture
-def connection(server, tmp_path):
-    with blocking.connect(server.kubeconfig(tmp_path / "config")) as made:
+def connection(kubeconfig):
+    with blocking.connect(kubeconfig) as made:
         yield made
 
 
@@ -94,7 +95,7 @@ def test_asynchronous_condition(connection) -> None:
     async def never(_):
         return False
 
-    with pytest.raises(TypeError, match=r"use informer\.wait_for"):
+    with pytest.raises(TypeError, match="must be a plain function"):
         wait(connection, never)
     with pytest.raises(TypeError, match="nothing awaits"):
         wait(connection, lambda obj: never(obj))  # noqa: PLW0108 - the lambda hides that it is asynchronous
