@@ -163,7 +163,7 @@ async def test_names_that_are_taken(core: Cluster, place: Place, monkeypatch):
 
 
 async def test_a_stateful_set_that_changes_to_on_delete(core: Cluster, place: Place):
-    """When the updateStrategy changes to OnDelete, the error should name a patch, but not for an immutable field."""
+    """When the updateStrategy changes to OnDelete, the error should name a patch, but not for a default that is too small."""
     spec = deployment(shop(replicas=0))["spec"]
     spec = {name: spec[name] for name in ("replicas", "selector", "template")}
 
@@ -180,7 +180,6 @@ async def test_a_stateful_set_that_changes_to_on_delete(core: Cluster, place: Pl
         assert (await context.apply(STATEFUL_SETS, on_delete))["spec"]["updateStrategy"] == {"type": "OnDelete"}
 
         await context.apply(DEPLOYMENTS, body())
-        without_selector = {"metadata": {"name": "db"}, "spec": {"replicas": 0, "template": spec["template"]}}
-        with pytest.raises(ApiError, match="422.*immutable") as caught:
-            await context.apply(DEPLOYMENTS, without_selector)
+        with pytest.raises(ApiError, match="422.*progressDeadlineSeconds") as caught:
+            await context.apply(DEPLOYMENTS, body(minReadySeconds=700))
         assert "patch_object" not in str(caught.value)

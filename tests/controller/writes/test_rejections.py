@@ -50,9 +50,7 @@ async def test_a_proxy_answers_a_status_patch(server):
     [
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate"}, True),
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {"type": "Recreate", "rollingUpdate": {}}, False),
-        ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, True),
-        ("spec.strategy.rollingUpdate", "FieldValueRequired", {"type": "Recreate"}, False),
-        ("spec.selector", "FieldValueInvalid", {"type": "Recreate"}, False),
+        ("spec.strategy.rollingUpdate", "FieldValueInvalid", {"type": "Recreate"}, False),
         ("spec.containers[0].probe.exec", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.type.Update", "FieldValueForbidden", {"type": "Recreate"}, False),
         ("spec.strategy.other", "FieldValueForbidden", {"type": "Recreate"}, False),
@@ -61,9 +59,9 @@ async def test_a_proxy_answers_a_status_patch(server):
 )
 async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
     """When the server forbids a field that nobody owns and the body lacks, the error should name the patch that removes it."""
-    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {"f:selector": {}}}}
+    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
-    live = {"metadata": metadata, "spec": {"selector": {}, "strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
+    live = {"metadata": metadata, "spec": {"strategy": {"type": "RollingUpdate", "rollingUpdate": {}}}}
     causes = [
         {"field": "spec.size", "reason": "FieldValueInvalid"},
         {"field": field, "reason": reason, "message": "may not be specified"},
@@ -76,6 +74,25 @@ async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
             await step(lambda context: context.apply(WEBSITES, body, owned=False))
     advice = 'context.patch_object() with {"spec": {"strategy": {"type": …, "rollingUpdate": None}}}'
     assert caught.value.message.endswith(advice if has_advice else "invalid")
+
+
+@pytest.mark.parametrize(
+    ("message", "has_advice"),
+    [("only allowed for updateStrategy 'RollingUpdate'", True), ("must be greater than minReadySeconds", False)],
+)
+async def test_a_defaulted_field_that_is_invalid(server, message, has_advice):
+    """When the server calls such a field invalid, the error should name the patch only if the field must be absent."""
+    entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
+    live = {"metadata": {"name": "b", "namespace": "shop", "managedFields": [entry]}, "spec": {"kept": 1}}
+    causes = [{"field": "spec.kept", "reason": "FieldValueInvalid", "message": message}]
+    server.faults.add(match(name="b", when=is_write), faults.status_answer(422, "Invalid", "invalid", causes=causes))
+    server.faults.add(match(name="b"), faults.Answer(200, live))
+    async with stepping(server) as step:
+        with pytest.raises(ApiError) as caught:
+            await step(
+                lambda context: context.apply(WEBSITES, {"metadata": {"name": "b"}, "spec": {"type": "x"}}, owned=False)
+            )
+    assert ('"kept": None' in caught.value.message) == has_advice
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeAlias
 
-from informer.controller.writes.managed_fields import StepLookup, applied_fields, entries
+from informer.controller.writes.managed_fields import StepLookup, entries
 from informer.controller.writes.migration.field_migration import with_first_apply_entry
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.verbs.apply_spec import ApplySpec
@@ -78,16 +78,15 @@ def _about_other_managers(error: ApiError, live: KubeObject, spec: ApplySpec) ->
 
 
 def _about_defaulted_field(error: ApiError, live: KubeObject, spec: ApplySpec) -> str:
-    """Name the patch that removes a rejected field which the object has, the body lacks, and no other manager owns.
+    """Name the patch that removes a forbidden field which the object has, the body lacks, and no other manager owns.
 
     The usual case is the `rollingUpdate` of a Deployment whose strategy changes to `Recreate` (kubernetes#24198).
-    For a StatefulSet that changes to `OnDelete`, the server calls the same field invalid instead of forbidden.
     """
     tree = live.to_dict()
     for cause in error.causes:
-        *parents, name = cause.get("field", "").split(".")
-        if not _objects_to_kept_field(cause, live, spec):
+        if not _forbids_field(cause):
             continue
+        *parents, name = cause.get("field", "").split(".")
         stored_parent = _map_at(tree, parents)
         body_parent = _map_at(spec.body, parents)
         if body_parent and name in stored_parent and body_parent.get(name) is None:
@@ -103,13 +102,15 @@ def _about_defaulted_field(error: ApiError, live: KubeObject, spec: ApplySpec) -
     return ""
 
 
-def _objects_to_kept_field(cause: Mapping[str, str], live: KubeObject, spec: ApplySpec) -> bool:
-    """Return whether a cause may be about a stored value that the apply has kept."""
-    if cause.get("reason") != "FieldValueInvalid":
-        return cause.get("reason") == "FieldValueForbidden"
-    # If we have applied the field before, this apply removes it, and the server objects to that: it may be immutable.
-    *parents, name = (f"f:{step}" for step in cause.get("field", "").split("."))
-    return name not in _map_at(applied_fields(live).get(spec.manager), parents)
+def _forbids_field(cause: Mapping[str, str]) -> bool:
+    """Return whether a cause says that a field must be absent.
+
+    For a StatefulSet that changes to `OnDelete`, the server calls `rollingUpdate` invalid instead of forbidden. Other
+    invalid fields, such as a `progressDeadlineSeconds` that is too small, would only be defaulted again if removed.
+    """
+    if cause.get("reason") == "FieldValueInvalid":
+        return any(text in cause.get("message", "") for text in ("only allowed", "may not be set"))
+    return cause.get("reason") == "FieldValueForbidden"
 
 
 def _map_at(value: Any, path: list[str]) -> Mapping[str, Any]:
