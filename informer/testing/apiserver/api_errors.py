@@ -117,6 +117,14 @@ def already_exists(resource: Resource, name: str) -> StatusError:
     return StatusError(409, "AlreadyExists", message, details=details(resource, name))
 
 
+def generated_name_exists(resource: Resource, name: str) -> StatusError:
+    """409: the name is taken, and the object has a `generateName`. The server sends this even if it has a name too."""
+    why = "the server was not able to generate a unique name for the object"
+    message = f'{group_resource(resource)} "{name}" already exists, {why}'
+    about = {**details(resource, name), "retryAfterSeconds": 1}
+    return StatusError(409, "AlreadyExists", message, details=about, headers={"Retry-After": "1"})
+
+
 def conflict(resource: Resource, name: str, why: str = _MODIFIED, *, kind: str = "") -> StatusError:
     """409: a `resourceVersion` or UID precondition failed."""
     named = group_kind(resource, kind) if kind else group_resource(resource)

@@ -208,6 +208,8 @@ class Objects:
         self._decode(served, new)
         self._validate(served, name, {}, new, options)
         if (namespace, name) in served.table.objects:
+            if meta.get("generateName") and not applied:
+                raise api_errors.generated_name_exists(served.resource, name)
             raise api_errors.already_exists(served.resource, name)
         if options.manager and not applied:
             owners = Ownership(built_in=served.built_in is not None)

@@ -334,3 +334,12 @@ async def test_a_name_beside_generate_name(server):
     """When the body has both, the name should win, as on the server."""
     async with stepping(server) as step:
         assert (await step(creating(config_map(generateName="other-")))).name == "c"
+
+
+async def test_a_taken_name_beside_generate_name(server):
+    """When the body has both and the name is taken, it should raise at once, although the server asks for a retry."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="409 AlreadyExists") as caught:
+            await step(creating(config_map(generateName="c-")))
+    assert (step.requests, caught.value.retry_after) == ("create 409", 1)
