@@ -15,8 +15,10 @@ from tests.controller.operating import (
     CACHES,
     CONFIG_MAPS,
     NODES,
+    SECRETS,
     WEBSITES,
     config_map,
+    once,
     owners,
     owning,
     reference,
@@ -676,3 +678,57 @@ async def test_releasing_fields_in_a_foreign_object(server):
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True, adopt=False)) == "peek, apply"
+
+
+async def test_applying_a_recreated_reconciled_object(server):
+    """When the reconciled object was recreated and the cache knows, an apply of it should leave the new one alone."""
+
+    async def act(context):
+        server.delete(WEBSITES, "a", namespace="shop")
+        server.create(WEBSITES, website())
+        await asyncio.sleep(1)
+        await context.apply(WEBSITES, {"metadata": {"name": "a", "labels": {"a": "b"}}})
+
+    async with stepping(server) as step:
+        with pytest.raises(ApiError, match="created again"):
+            await step(act)
+
+
+async def test_an_object_that_was_restored_from_a_backup(server):
+    """When an object returns with our managedFields and a new uid, our apply to its predecessor should prove nothing."""
+
+    def act(context):
+        # The server ignores `generation`, so only the record of an earlier apply can prove this one a no-op.
+        return context.apply(CONFIG_MAPS, config_map(generation=7), owned=False)
+
+    async with stepping(server, owning()) as step:
+        assert [await step.sends(act) for _ in range(2)] == ["apply", ""]
+        (backup,) = server.objects(CONFIG_MAPS)
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        managed_fields = backup["metadata"]["managedFields"]
+        restored = server.create(CONFIG_MAPS, config_map(namespace="shop", managedFields=managed_fields))
+        assert restored["metadata"]["managedFields"] == managed_fields
+        assert await step.sends(act) == "apply"
+
+
+async def test_giving_up_shared_fields_with_a_typed_body(server):
+    """When a shared apply has only apiVersion, kind and a name, it should not create the object."""
+    body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
+    await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, shared=True))
+    assert server.objects(CONFIG_MAPS) == []
+
+
+async def test_an_owner_from_a_cache_of_metadata(server):
+    """When the controller caches only metadata, the owner reference should have the owner's real kind."""
+    server.add_resource(SECRETS)
+    server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})
+
+    async def reconcile(_, context):
+        await context.apply(CONFIG_MAPS, config_map())
+
+    def setup(manager, _):
+        manager.controller(manager.factory.informer(SECRETS, metadata_only=True), reconcile, name="secrets")
+
+    async with stepping(server, setup):
+        await asyncio.sleep(1)
+    assert [one["kind"] for one in server.objects(CONFIG_MAPS)[0]["metadata"]["ownerReferences"]] == ["Secret"]

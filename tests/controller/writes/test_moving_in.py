@@ -25,6 +25,7 @@ from tests.controller.operating import (
     website,
     writes,
 )
+from tests.controller.writes.stepping import BROKEN, stepping
 
 OLD, NEW, OTHER = "old.test/marker", "example.test/dns", "other.test/x"
 MARK = "kube-informer/applied-by"
@@ -407,3 +408,27 @@ async def test_fields_that_cannot_be_given_back(server, caplog):
     with pytest.raises(ApiError, match="503"):
         await once(server, taking("old", adopt=True))
     assert "shop/c keeps the fields that were taken from ['old']" in caplog.text
+
+
+async def test_none_for_take_fields_of(server):
+    """When an optional setting passes None as take_fields_of, the apply should take nothing."""
+    async with stepping(server) as step:
+        assert (
+            await step.sends(lambda context: context.apply(CONFIG_MAPS, config_map(), take_fields_of=None)) == "apply!"
+        )
+
+
+async def test_a_deletion_after_fields_were_taken(server):
+    """When an apply fails and its object is gone, there should be nothing to give back, and the error be the apply's."""
+    await made_by_old(server)
+
+    async def delete_and_fail(exchange, proceed):
+        server.delete(CONFIG_MAPS, "c", namespace="shop")
+        await BROKEN(exchange, proceed)
+
+    def follows_the_take(request):
+        return "force" in request.query and any(map(is_take, server.requests))
+
+    server.faults.add(match("patch", when=follows_the_take), delete_and_fail)
+    with pytest.raises(ApiError, match="broken"):
+        await once(server, taking("old", adopt=True))

@@ -9,6 +9,7 @@ import pytest
 
 from eviction import Requeue
 from informer import ApiError
+from informer.controller.failures import DeletedError
 from informer.testing import faults, match
 from tests.controller.operating import (
     CACHES,
@@ -25,6 +26,7 @@ from tests.controller.operating import (
     website,
 )
 from tests.controller.writes.collector import Collector
+from tests.controller.writes.stepping import stepping
 
 CASCADES = ["Background", "Foreground", "Orphan"]
 HOLD = {"metadata": {"finalizers": ["example.test/hold"]}}
@@ -316,3 +318,53 @@ async def test_a_backup_is_kept(server, collector, by):
         server.delete(WEBSITES, "a", namespace="shop", propagation="Foreground")
         await asyncio.sleep(2)
     assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
+
+
+def applying(body=None, **options):
+    return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
+
+
+async def test_a_child_of_a_terminating_owner(server):
+    """When a finalizer creates an object during a background deletion, the object should have its owner at once."""
+    seen = []
+
+    async def finalize(_, context):
+        seen.append(owners(await applying()(context)))
+
+    async with stepping(server, lambda _, controller: controller.finalizer("a.test/f", finalize)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+    assert seen == [["a"]]
+
+
+async def test_owners_in_other_places(server):
+    """When a singleton names an owner, or a reconcile names one in the object's other namespace, it should be accepted."""
+    owner = reference(server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "other"}}))
+
+    def body(name):
+        return config_map(name, namespace="other", ownerReferences=[owner])
+
+    async def everything(context):
+        await context.apply(CONFIG_MAPS, body("d"))
+
+    async with stepping(server, lambda manager, _: manager.singleton(everything)) as step:
+        await step(applying(body("c")))
+    assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [["b"], ["b"]]
+
+
+@pytest.fixture
+def child(server):
+    return server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+
+@pytest.mark.usefixtures("child")
+async def test_adopting_for_a_deleted_object(server):
+    """When the reconciled object is gone before it adopts a child, the error should be one that is not logged."""
+
+    async def act(_, context):
+        server.delete(WEBSITES, "a", namespace="shop")
+        await context.apply(CONFIG_MAPS, config_map(), adopt=True)
+
+    with pytest.raises(DeletedError, match="its owner Website a is gone"):
+        await once(server, act)

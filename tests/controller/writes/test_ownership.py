@@ -27,6 +27,7 @@ from tests.controller.operating import (
     website,
     writes,
 )
+from tests.controller.writes.stepping import stepping
 
 every_cache = pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
 THEIRS = {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}}
@@ -221,3 +222,29 @@ async def test_blocking_is_refused(server, caplog):
     assert blocking == [None, None, True]
     (line,) = caplog.messages
     assert "websites/finalizers" in line
+
+
+def applying(body=None, **options):
+    return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
+
+
+async def test_a_further_owner(server, site):
+    """When an apply only adds a non-controlling owner to another controller's object, only adopt=False should reject it."""
+    controller = reference(server.create(WEBSITES, website("b")), controller=True)
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
+    body = config_map(ownerReferences=[reference(site)])
+    async with stepping(server) as step:
+        with pytest.raises(ValueError, match="another controller"):
+            await step(applying(body, adopt=False))
+        assert sorted(owners(await step(applying(body)))) == ["a", "b"]
+
+
+async def test_what_shared_fields_entitle_to(server):
+    """When an object is a person's, adopt=False should reject a shared apply, and our shared fields should not make it ours."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+    async with stepping(server) as step:
+        with pytest.raises(ValueError, match="has not made it"):
+            await step(applying(shared=True, adopt=False))
+        await step(applying(shared=True))
+        with pytest.raises(ValueError, match="has not made it"):
+            await step(applying(adopt=False))

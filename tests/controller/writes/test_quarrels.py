@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import suppress
 from unittest.mock import AsyncMock
 
@@ -23,6 +24,7 @@ from tests.controller.operating import (
     website,
     writes,
 )
+from tests.controller.writes.stepping import after_writes, stepping, warnings
 
 
 @pytest.fixture(autouse=True)
@@ -283,3 +285,31 @@ async def test_a_new_value_by_the_clock(server, caplog):
     async with operating(server, reconcile, changed=lambda obj: obj["spec"]):
         await asyncio.sleep(25)
     assert (20 < len(writes(server)) < 30, caplog.text) == (True, "")
+
+
+def applying(body=None, **options):
+    return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
+
+
+async def test_a_fight_over_the_own_spec(server, caplog):
+    """When the fight is over the reconciled object's own spec, the opponent's edits should not end the backoff."""
+    after_writes(server, lambda: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"), name="a")
+
+    async def reconcile(_, context):
+        await context.patch({"spec": {"size": 1}})
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(10)
+    assert len([one for one in server.requests if one.verb == "patch"]) <= 8
+    (text,) = warnings(caplog)
+    assert "kubectl get websites.v1.example.test " in text
+
+
+async def test_a_repair_every_few_minutes(server, caplog):
+    """When a write is undone only every two minutes, it should not count as a fight and delay the next reconcile."""
+    async with stepping(server, owning()) as step:
+        for _ in range(7):
+            await step(applying())
+            server.delete(CONFIG_MAPS, "c", namespace="shop")
+            await asyncio.sleep(61)
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []

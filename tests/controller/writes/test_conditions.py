@@ -1,0 +1,30 @@
+"""How conditions are merged into a stored status."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer.controller import Condition
+from tests.controller.operating import (
+    WEBSITES,
+    website,
+)
+from tests.controller.writes.stepping import stepping
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+LONG_AGO = "2001-01-01T00:00:00Z"
+
+
+async def test_transition_times(server):
+    """When a condition is set again, lastTransitionTime should change only if the status does."""
+    stored = [{"type": name, "status": "True", "lastTransitionTime": LONG_AGO} for name in "AB"]
+    server.patch(WEBSITES, "a", {"status": {"conditions": stored}}, namespace="shop")
+    async with stepping(server) as step:
+        await step(lambda context: context.patch_status({}, Condition("A", True, "R"), Condition("B", False, "R")))
+    conditions = server.objects(WEBSITES)[0]["status"]["conditions"]
+    assert [one["lastTransitionTime"] == LONG_AGO for one in conditions] == [True, False]

@@ -1,0 +1,46 @@
+"""Which field and which command the warning about a write fight names."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from informer import KubeObject
+from informer.controller.writes.record.fights import WriteFight, changed_fields, spec_revision
+from tests.controller.operating import CONFIG_MAPS
+
+
+def state(version, metadata=None, **content):
+    metadata = {"name": "c", "resourceVersion": str(version)} | (metadata or {})
+    return KubeObject.parse(json.dumps({"metadata": metadata, **content}).encode())
+
+
+def test_what_counts_as_an_edit_of_the_spec():
+    """When a kind has a generation, that should decide. Otherwise a change of data should count, and a label not."""
+    assert spec_revision(state(1, {"generation": 7}, spec={})) == 7
+    before = spec_revision(state(1, data={"a": "b"}))
+    assert spec_revision(state(2, {"labels": {"a": "b"}}, data={"a": "b"})) == before
+    assert spec_revision(state(2, data={"a": "c"})) != before
+
+
+def test_changed_fields_with_a_cache_of_metadata():
+    """When only the old metadata is known, a label should be named exactly, and other content by its top-level field."""
+    before = state(1, {"labels": {"a": "old"}}, kind="PartialObjectMetadata")
+    body = {"metadata": {"labels": {"a": "new"}}, "data": {"a": "b"}}
+    assert [*changed_fields(body, before, state(2, **body))] == [("metadata", "labels", "a"), ("data",)]
+
+
+@pytest.mark.parametrize(
+    ("body", "before", "after"),
+    [({"a": None}, {"a": "b"}, None), ([1], [1, 2], [1])],
+    ids=["the last key is removed", "a list gets shorter"],
+)
+def test_a_field_that_changes_its_form(body, before, after):
+    """When a write removes a map or changes the length of a list, that field should be named as a whole."""
+    assert [*changed_fields({"data": body}, state(1, data=before), state(2, data=after))] == [("data",)]
+
+
+def test_the_command_for_a_core_resource():
+    """When the resource has no API group, the command should omit the version, which kubectl would take for a group."""
+    assert "kubectl get configmaps --field-selector" in WriteFight.deleted_again(CONFIG_MAPS, "shop/c").description

@@ -1,0 +1,54 @@
+"""When a repeated write counts as a fight, and when the backoff ends."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer.controller.workqueue import Backoff
+from informer.controller.writes.record.history import FIGHT_SECONDS, History, WriteRecord
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, website
+from tests.controller.writes.stepping import after_writes, stepping, warnings
+
+
+@pytest.mark.parametrize(("pause", "is_repeat"), [(FIGHT_SECONDS - 1, True), (FIGHT_SECONDS + 1, False)])
+async def test_the_same_write_after_a_pause(pause, is_repeat):
+    """When the same write is needed again, it should count as a repeat only within a minute."""
+    history = History("site")
+    write_id = (CONFIG_MAPS, "shop/c", "manager")
+    history.add(write_id, WriteRecord(1, "uid"))
+    history.end_reconcile(None, None, Backoff())
+    await asyncio.sleep(pause)
+    assert (history.add(write_id, WriteRecord(1, "uid")) is not None) == is_repeat
+
+
+async def test_short_fights_do_not_add_up(server, caplog):
+    """When a write is undone twice in a row every few minutes, each fight should start from zero and log nothing."""
+    server.create(WEBSITES, website())
+    async with stepping(server, owning()) as step:
+        for _ in range(6):
+            for _ in range(2):
+                await step(lambda context: context.apply(CONFIG_MAPS, config_map()))
+                server.delete(CONFIG_MAPS, "c", namespace="shop")
+            await asyncio.sleep(2 * FIGHT_SECONDS)
+    assert warnings(caplog) == []
+
+
+async def test_an_edit_during_a_fight_over_a_label(server):
+    """When the fight is over a label of the reconciled object, an edit of its spec should be reconciled at once."""
+    server.create(WEBSITES, website(size=1))
+    theirs = {"metadata": {"labels": {"a": "theirs"}}}
+    after_writes(server, lambda: server.patch(WEBSITES, "a", theirs, namespace="shop"), name="a")
+    sizes = []
+
+    async def reconcile(site, context):
+        sizes.append(site["spec"]["size"])
+        await context.patch({"metadata": {"labels": {"a": "ours"}}})
+
+    async with operating(server, reconcile, backoff=Backoff(initial=30, jitter=0)):
+        await asyncio.sleep(5)
+        assert sizes == [1, 1]
+        server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop")
+        await asyncio.sleep(5)
+    assert sizes == [1, 1, 2]

@@ -1,0 +1,114 @@
+"""Which known state of an object proves that a write is a no-op."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from informer import ApiError
+from informer.testing import faults, match
+from tests.controller.operating import (
+    CONFIG_MAPS,
+    WEBSITES,
+    config_map,
+    owning,
+    website,
+)
+from tests.controller.writes.stepping import BROKEN, stepping
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website())
+
+
+async def test_a_reported_write_proves_nothing(server):
+    """When another client's response lacks a field, a patch that removes that field should still be sent."""
+
+    async def act(context):
+        response = server.patch(WEBSITES, "a", {"spec": {"size": 1}}, namespace="shop")
+        context.wrote(WEBSITES, response | {"spec": {}})
+        await context.patch({"spec": {"size": None}})
+
+    async with stepping(server) as step:
+        assert await step.sends(act) == "patch"
+
+
+async def test_responses_out_of_order(server):
+    """When an older response is reported after a newer one, a cache that has only the older write should prove nothing."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+    async def act(context):
+        older = server.patch(CONFIG_MAPS, "c", {"data": {"a": "1"}}, namespace="shop")
+        await asyncio.sleep(1)
+        with server.drop_events():
+            context.wrote(CONFIG_MAPS, server.patch(CONFIG_MAPS, "c", {"data": {"a": "2"}}, namespace="shop"))
+        context.wrote(CONFIG_MAPS, older)
+        await context.patch_object(CONFIG_MAPS, "c", {"data": {"a": "1"}})
+
+    async with stepping(server, owning()) as step:
+        assert await step.sends(act) == "patch"
+
+
+UNCHANGED = {"data": {"a": "b"}}
+
+
+@pytest.fixture
+def child(server):
+    return server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+
+def patching(patch):
+    return lambda context: context.patch_object(CONFIG_MAPS, "c", patch)
+
+
+def after_a_failure(patch):
+    async def act(context):
+        with pytest.raises(ApiError):
+            await patching({"data": {"a": "changed"}})(context)
+        await patching(patch)(context)
+
+    return act
+
+
+@pytest.mark.usefixtures("child")
+@pytest.mark.parametrize(("status", "expected"), [(400, "patch 400"), (500, "patch 500, patch")])
+async def test_the_cache_after_a_failed_write(server, status, expected):
+    """When a write fails, the cache should still prove a no-op only if the server has certainly stored nothing."""
+    server.faults.add(match("patch", CONFIG_MAPS), faults.status_answer(status, "Failed", "no"))
+    async with stepping(server, owning()) as step:
+        assert await step.sends(after_a_failure(UNCHANGED)) == expected
+
+
+@pytest.mark.usefixtures("child")
+async def test_a_read_after_an_unknown_outcome(server):
+    """When the object is read after a write with an unknown outcome, that state should prove a no-op again."""
+    server.faults.add(match("patch", CONFIG_MAPS), BROKEN)
+    async with stepping(server, owning()) as step:
+        assert await step.sends(after_a_failure({"metadata": {"finalizers": None}})) == "patch 500, peek"
+
+
+@pytest.mark.usefixtures("child")
+async def test_writes_that_the_cache_has_seen(server):
+    """When the cache has seen a patch or a deletion, the process should keep no record of it as unseen."""
+
+    # With a finalizer, the response to the deletion is the object, which has a resourceVersion.
+    server.patch(CONFIG_MAPS, "c", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
+
+    async def unseen(context):
+        return dict(context._reconcile.writer.unseen)
+
+    async with stepping(server, owning()) as step:
+        await step(patching({"data": {"a": "changed"}}))
+        assert await step(unseen) == {}
+        await step(lambda context: context.delete(CONFIG_MAPS, "c"))
+        assert await step(unseen) == {}
+
+
+async def test_data_that_mentions_partial_metadata(server):
+    """When an object's data merely contains the word PartialObjectMetadata, it should still prove a no-op."""
+    data = {"data": {"kind": "PartialObjectMetadata"}}
+    server.create(CONFIG_MAPS, config_map(namespace="shop") | data)
+    async with stepping(server, owning()) as step:
+        assert await step.sends(patching(data)) == ""
