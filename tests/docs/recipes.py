@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from informer import InformerOptions, Resource
 from informer.controller import Manager, Requeue
 from tests.controller.operating import CONFIG_MAPS, SECRETS
+from tests.docs.manifests import apply_a_file
 from tests.docs.pages import program
 from tests.real.clusters import Cluster, wait_until
 
@@ -96,8 +97,18 @@ def user(name):
 async def read_a_secret(scene, register):
     await scene.create(SECRETS, "login", data=user("ada"))
     await scene.create(scene.websites, "shop", spec={"secret": "login"})
+    await scene.create(scene.websites, "early", spec={"secret": "late"})
+    await scene.create(SECRETS, "empty")
+    await scene.create(scene.websites, "keyless", spec={"secret": "empty"})
+    await scene.create(scene.websites, "elsewhere", spec={"secret": "kube-system/login"})
     register(scene.manager)
     await scene.until_status(lambda status: status["user"] == "ada")
+    await scene.create(SECRETS, "late", data=user("grace"))
+    await scene.patch(SECRETS, "empty", data=user("edsger"))
+    users = {"shop": "ada", "early": "grace", "keyless": "edsger", "elsewhere": None}
+    await scene.until(
+        scene.websites, lambda found: {name: one.get("status", {}).get("user") for name, one in found.items()} == users
+    )
 
 
 async def follow_a_secret(scene, register):
@@ -188,6 +199,7 @@ async def write_to_another_namespace(scene, register):
 RECIPES = {
     "howto/secrets: ask_the_server": read_a_secret,
     "howto/secrets: keep_a_cache": follow_a_secret,
+    "howto/manifests: register": apply_a_file,
     "howto/blocking: register": call_a_driver,
     "howto/periodic: check_domains": check_each_object,
     "howto/periodic: count_websites": count_all_objects,

@@ -2,16 +2,20 @@
 
 import pytest
 
+from informer.resources import CLUSTER_ROLES
 from informer.testing import FakeApiServer
 from tests.controller.operating import CONFIG_MAPS, EVENTS, SECRETS, WEBSITES
 from tests.docs import recipes
-from tests.real.clusters import NAMESPACES, cluster_of
+from tests.real.clusters import CRDS, NAMESPACES, cluster_of
+
+LONG = {"howto/manifests: register": pytest.mark.long}
 
 
-@pytest.mark.parametrize("recipe", recipes.RECIPES)
+@pytest.mark.parametrize("recipe", [pytest.param(name, marks=LONG.get(name, ())) for name in recipes.RECIPES])
 async def test_recipe(recipe, tmp_path):
     """When somebody copies a recipe, it should bring about what its page says."""
-    async with FakeApiServer([WEBSITES, CONFIG_MAPS, SECRETS, EVENTS, NAMESPACES, recipes.DEPLOYMENTS]) as server:
+    resources = [WEBSITES, CONFIG_MAPS, SECRETS, EVENTS, NAMESPACES, recipes.DEPLOYMENTS, CLUSTER_ROLES, CRDS]
+    async with FakeApiServer(resources, install_crds=True) as server:
         kubeconfig = server.kubeconfig(tmp_path / "config")
         async with cluster_of(kubeconfig, core=True, package="kubernetes_asyncio") as cluster:
             await recipes.run(recipe, cluster, WEBSITES, tmp_path)

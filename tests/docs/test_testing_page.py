@@ -1,4 +1,4 @@
-"""The substitutes for a kubelet that docs/testing.md recommends."""
+"""The substitutes for a kubelet that docs/testing.md recommends, and its test of blocking code."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from eviction import drain
 from informer.resources import NODES, PODS
 from informer.testing import FakeApiServer
 from informer.testing.eviction import FakeEvictions
+from tests.docs.pages import program
 
 
 @pytest.fixture
@@ -41,3 +42,11 @@ async def test_a_failed_node(server: FakeApiServer) -> None:
     async with server.api_client() as api:
         result = await drain(api, "node-1", force=True, timeout=600)
     assert result.nodes["node-1"].unconfirmed == ("default/db",)
+
+
+@pytest.mark.long
+def test_the_blocking_test() -> None:
+    """When the page's plain test runs with the official client, it should pass."""
+    pytest.importorskip("kubernetes")
+    with FakeApiServer() as server:
+        program("testing", "test_a_pod_starts")["test_a_pod_starts"](server)

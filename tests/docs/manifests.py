@@ -1,0 +1,56 @@
+"""What docs/howto/manifests.md must bring about. The same scenario runs on the fake server and on a real one."""
+
+from __future__ import annotations
+
+import uuid
+
+import yaml
+
+from informer import Resource
+from informer.resources import CLUSTER_ROLES, CONFIG_MAPS
+from tests.crds import crd
+from tests.docs.pages import blocks
+from tests.real.clusters import CRDS
+
+GROUP_SUFFIX = ".kube-informer.test"
+
+
+def config_map(name, **metadata):
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, **metadata}}
+
+
+async def apply_a_file(scene, register):
+    """Apply the page's file, plus a new kind, an invalid object, a kind that comes late and an object of someone else."""
+    new, late = (Resource(f"g{uuid.uuid4().hex[:10]}{GROUP_SUFFIX}", "v1", "gadgets", kind="Gadget") for _ in range(2))
+    definition = crd(group=new.group)
+    definition["metadata"]["namespace"] = "set-by-a-chart"
+    more = [
+        config_map("Invalid Name"),
+        config_map("taken") | {"data": {"by": "operator"}},
+        None,
+        *({"apiVersion": one.api_version, "kind": "Gadget", "metadata": {"name": "$name"}} for one in (late, new)),
+        definition,
+        config_map("$name-route", namespace=scene.other_namespace),
+    ]
+    file = scene.names["TEMPLATE"] = scene.directory / "site.yaml"
+    file.write_text(blocks("howto/manifests", "yaml")[0] + "---\n" + yaml.safe_dump_all(more))
+    await scene.create(CONFIG_MAPS, "taken", data={"by": "user"})
+    names = {"shop", "blog", "wiki"}
+    uids = [(await scene.create(scene.websites, name, spec={}))["metadata"]["uid"] for name in names]
+    register(scene.manager)
+    try:
+        routes = {f"{name}-route" for name in names}
+        await scene.until(CONFIG_MAPS, lambda found: routes <= found.keys(), scene.other_namespace)
+        await scene.until(new, lambda found: found.keys() == names)
+        settings = await scene.cluster.get(CONFIG_MAPS, "shop-settings", namespace=scene.namespace)
+        assert (settings["data"], settings["metadata"]["ownerReferences"][0]["name"]) == ({"theme": "dark"}, "shop")
+        assert (await scene.cluster.get(CONFIG_MAPS, "taken", namespace=scene.namespace))["data"] == {"by": "user"}
+        for uid in uids:
+            assert "ownerReferences" not in (await scene.cluster.get(CLUSTER_ROLES, f"website-{uid}"))["metadata"]
+        await scene.cluster.install(crd(group=late.group), late)
+        await scene.until(late, lambda found: found.keys() == names)
+    finally:
+        await scene.manager.stop()
+        await scene.cluster.delete(CRDS, definition["metadata"]["name"])
+        for uid in uids:
+            await scene.cluster.delete(CLUSTER_ROLES, f"website-{uid}")
