@@ -33,7 +33,8 @@ maximum_signature_line_length = 80
 autodoc_member_order = "bysource"
 autodoc_typehints = "signature"
 autodoc_class_signature = "mixed"
-autodoc_type_aliases = {"Body": "Body", "PodLike": "PodLike"}  # written out, they are unions of private protocols
+# Written out, these would be unions of private protocols.
+autodoc_type_aliases = {name: name for name in ("Body", "Client", "PodLike")}
 toc_object_entries_show_parents = "hide"
 
 nitpicky = True
