@@ -233,6 +233,7 @@ async def test_a_new_authority(server, path, authority, caplog):
     assert caplog.text.count("old certificates stay in use") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("no_proxy", [None, "other.test", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8", "*"])
 async def test_a_proxy(server, authority, no_proxy):
     """When the client has a proxy, it should be used exactly when the client uses it, and get only its own password."""
