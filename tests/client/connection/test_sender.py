@@ -94,6 +94,20 @@ async def test_new_certificates(server, path, authority, kind):
     assert front.peers == ["old", "old", "new"]
 
 
+@pytest.mark.every_host
+async def test_closing_a_watch(server, path, authority):
+    """When a watch over TLS is closed, its socket should be closed without waiting for the server."""
+    async with tls_front(server.url, authority.server_context(demand=False)) as front:
+        async with open_sender(write(path, {"server": front.url, "certificate-authority": authority.root.cert})) as api:
+            watch = await send(api, "GET", "/", query={"watch": "1"}, headers={}, timeout=None)
+            descriptor = watch.connection.transport.get_extra_info("socket").fileno()
+            watch.close()
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+            with pytest.raises(OSError, match="Bad file descriptor"):
+                os.fstat(descriptor)
+
+
 @pytest.mark.parametrize("kind", SENDERS)
 async def test_many_watches(path, kind):
     """When 200 watches are open on one sender, each should get its events, and other requests should still be answered."""
