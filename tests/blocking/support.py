@@ -73,7 +73,7 @@ def program(source, *arguments):
         try:
             yield process
             errors = process.stderr.read()
-            assert (process.wait(), errors) == (0, "")
+            assert (process.wait(), errors) == (0, ""), errors
         finally:
             watchdog.cancel()
             watchdog.join()

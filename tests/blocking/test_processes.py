@@ -127,3 +127,15 @@ except KeyboardInterrupt:
         assert process.stdout.readline() == "waiting\n"
         process.send_signal(signal.SIGINT)
         assert process.stdout.read() == "1\n"
+
+
+def test_stop_at_exit(arguments):
+    """When stop is registered with atexit, it should still reach the loop and wait for the threads."""
+    source = """
+import atexit
+atexit.register(lambda: print(pods.health.state, threading.active_count()))
+atexit.register(client.close)
+atexit.register(factory.stop)
+"""
+    with program(START + source, *arguments) as process:
+        assert process.stdout.read() == "stopped 1\n"

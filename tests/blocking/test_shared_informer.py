@@ -67,7 +67,7 @@ def test_remove(factory, pods):
     registration = pods.add_handler(on_add=lambda _: calls.put(threading.current_thread()))
     thread = calls.next()
     registration.remove()
-    assert not thread.is_alive()
+    assert thread not in threading.enumerate()
     factory.stop()
     registration.remove()
 
