@@ -139,3 +139,21 @@ atexit.register(factory.stop)
 """
     with program(START + source, *arguments) as process:
         assert process.stdout.read() == "stopped 1\n"
+
+
+def test_exit_while_decoding(kubeconfig):
+    """When a program ends while its informer is decoding, it should end that thread before the interpreter kills it."""
+    source = """
+import atexit, sys, threading, time
+atexit.register(lambda: print(threading.active_count()))  # the first to be registered runs last
+from informer import blocking
+from informer.resources import PODS
+
+decoding = threading.Event()
+factory = blocking.InformerFactory(blocking.connect(sys.argv[1]))
+factory.start()
+factory.informer(PODS, decode=lambda pod: decoding.set() or time.sleep(0.1) or pod)
+decoding.wait()
+"""
+    with program(source, kubeconfig) as process:
+        assert process.stdout.read() == "1\n"
