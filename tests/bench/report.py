@@ -132,6 +132,7 @@ def _blocking(part: Results) -> str:
         ]
     lines += [
         line(f"Memory with {part['objects']:,} pods, MB", idle_rows, "process_megabytes", 0),
+        line("Time to sync one pod, s", alone_rows, "sync_seconds", 2),
         line("Memory with one pod, MB", alone_rows, "process_megabytes", 0),
         line("CPU time with one pod, s", alone_rows, "process_cpu_seconds", 2),
     ]
