@@ -1,0 +1,79 @@
+"""The programs of the page on waiting, on a real control plane."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from informer import WaitError, connect
+from informer.controller import Manager
+from informer.resources import DEPLOYMENTS, JOBS
+from tests.docs.pages import program
+from tests.real.waiting import Stage, staged
+
+pytestmark = [pytest.mark.real, pytest.mark.one_client, pytest.mark.usefixtures("realapi_cluster")]
+
+
+def in_namespace(stage: Stage, wait):
+    """Return a `wait_for` that replaces the page's namespace with the test's."""
+    return lambda *arguments, **keywords: wait(*arguments, **keywords | {"namespace": stage.namespace})
+
+
+async def test_job(core_kubeconfig: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    """When a Job fails and its successor completes, the blocking program should raise, and then print the time."""
+    config = pytest.importorskip("kubernetes.config")
+    names = program("waiting", "wait_for_migration")
+    async with staged(core_kubeconfig, nodes=1) as stage:
+        monkeypatch.setattr(names["blocking"], "wait_for", in_namespace(stage, names["blocking"].wait_for))
+
+        async def migrate(phase: str) -> None:
+            job = await stage.job("migrate")
+            waiting = asyncio.to_thread(names["wait_for_migration"], names["client"].BatchV1Api(api))
+            await asyncio.gather(waiting, stage.spawn(stage.finish(job, phase)))
+
+        with config.new_client_from_config(str(core_kubeconfig)) as api:
+            with pytest.raises(WaitError, match="BackoffLimitExceeded"):
+                await migrate("Failed")
+            await stage.delete(JOBS, "migrate")
+            await migrate("Succeeded")
+    assert "completed at 20" in capsys.readouterr().out
+
+
+async def test_operator(core_kubeconfig: Path) -> None:
+    """When a rollout succeeds, gets stuck and is repaired, the Website's condition and `check_rollout` should follow."""
+    operator, check = program("waiting", "add_website_controller"), program("waiting", "check_rollout")
+    async with staged(core_kubeconfig, nodes=1) as stage, connect(core_kubeconfig) as api:
+        check["wait_for"] = in_namespace(stage, check["wait_for"])
+        websites = operator["WEBSITES"] = await stage.cluster.widgets()
+        website = await stage.create(websites, "web", spec={"image": "example.test/v1"})
+        # The test creates the Deployment, in order to own the fields that keep its pods on the test's node.
+        owner = {"apiVersion": websites.api_version, "kind": "Widget", "name": "web", "controller": True}
+        metadata = {"name": "web", "namespace": stage.namespace}
+        metadata["ownerReferences"] = [{**owner, "uid": website["metadata"]["uid"]}]
+        template = stage.pool.template("web")
+        template["metadata"]["labels"] = labels = {"website": "web"}
+        template["spec"]["containers"] = [{"name": "web", "image": "example.test/v1"}]
+        spec = {"selector": {"matchLabels": labels}, "template": template}
+        await stage.cluster.create(DEPLOYMENTS, {"metadata": metadata, "spec": spec})
+
+        async def update(ready_after: str, seconds: int) -> None:
+            template = {"metadata": {"annotations": {"realapi/ready-after": ready_after}}}
+            await stage.patch(DEPLOYMENTS, "web", {"spec": {"template": template, "progressDeadlineSeconds": seconds}})
+
+        async def reaches(reason: str) -> None:
+            await stage.wait(websites, "web", lambda obj: f"'{reason}'" in str(obj.get("status")))
+
+        async with Manager("websites", api=api, leader_election=False, port=None, handle_signals=False) as manager:
+            operator["add_website_controller"](manager)
+            running = asyncio.create_task(manager.run())
+            await reaches("RolledOut")
+            await update("never", 2)
+            await reaches("ProgressDeadlineExceeded")
+            assert await check["check_rollout"](api) == "failed: ProgressDeadlineExceeded"
+            await update("0", 600)
+            await reaches("RolledOut")
+            assert await check["check_rollout"](api) == "rolled out"
+            await manager.stop()
+            await running
