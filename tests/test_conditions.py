@@ -108,6 +108,7 @@ CASES = {
     "members available": (rolled_out, stateful_set({"minReadySeconds": 9}, availableReplicas=3), True),
     "partition": (rolled_out, stateful_set(strategy("RollingUpdate", partition=2), updatedReplicas=1), True),
     "revision not promoted": (rolled_out, stateful_set(strategy("RollingUpdate"), updateRevision="b"), False),
+    "rolled back halfway": (rolled_out, stateful_set(strategy("RollingUpdate"), updatedReplicas=2), False),
     "OnDelete": (rolled_out, stateful_set(strategy("OnDelete"), updatedReplicas=0), False),
     "OnDelete, replaced": (rolled_out, stateful_set(strategy("OnDelete"), updateRevision="b"), True),
     "DaemonSet": (rolled_out, daemon_set(), True),

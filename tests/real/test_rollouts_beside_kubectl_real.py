@@ -149,6 +149,8 @@ def documented_difference(state: dict, ours: str, kubectl: str) -> str:
         return "a scale-down"
     if "podManagementPolicy" in spec and spec.get("minReadySeconds") and status["availableReplicas"] < spec["replicas"]:
         return "minReadySeconds"
+    if spec.get("updateStrategy") == {"type": "RollingUpdate"} and status.get("updatedReplicas", 0) < spec["replicas"]:
+        return "pods of an abandoned revision"
     return ""
 
 
