@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 from types import SimpleNamespace
@@ -10,7 +11,7 @@ from unittest import mock
 import pytest
 
 import eviction
-from informer import ApiListerWatcher, InformerFactory
+from informer import ApiListerWatcher, InformerFactory, blocking, connect
 from informer.client.http.api_client import find_api_client
 from informer.controller import LeaderElector, Manager
 from informer.resources import PODS
@@ -70,6 +71,19 @@ async def test_rejected_before_any_request(kind, call, advice):
     """When an asyncio entry point gets a blocking client, it should send nothing and name what to use instead."""
     with pytest.raises(TypeError, match=f"blocks the event loop; use kubernetes.aio.*{advice}"):
         await call(BLOCKING[kind]())
+
+
+def test_a_blocking_connection():
+    """When the result of blocking.connect() is passed, the error should name the asyncio and the blocking way."""
+    connection = blocking.Connection(contextlib.nullcontext(SimpleNamespace()))
+    with connection, pytest.raises(TypeError, match=r"async with informer\.connect.*use informer\.blocking\.Informer"):
+        InformerFactory(connection)
+
+
+def test_a_connection_that_was_not_entered():
+    """When the result of connect() is passed without `async with`, the error should say to enter it."""
+    with pytest.raises(TypeError, match="enter it first: `async with informer"):
+        InformerFactory(connect())
 
 
 class Adapted(OldClient):
