@@ -23,16 +23,23 @@ async def with_field_types(api: CallsApi, resource: Resource, options: Sequence[
     """Return the checks of the options, in which each `required` check knows the type of its field if possible."""
     schemas = await _schemas(api, resource) if any(one.kind == "required" for one in options) else {}
     return [
-        _narrowed(one.check, _type_at(schemas, resource, one.check.steps)) if one.kind == "required" else one.check
+        _narrowed(one.check, _schema_at(schemas, resource, one.check.steps)) if one.kind == "required" else one.check
         for one in options
     ]
 
 
-def _narrowed(check: FieldCheck, declared: object) -> FieldCheck:
-    """Narrow a check to a string or a number. A value such as `5` or `1.50` could be either, and no other type is in doubt."""
-    if declared == "string":
-        return for_a_string(check)
-    return evolve(check, expected_types=("number",)) if declared in ("integer", "number") else check
+def _narrowed(check: FieldCheck, schema: Mapping[str, Any]) -> FieldCheck:
+    """Narrow a check to the types that the field's schema allows, if the schema says."""
+    match schema:
+        case {"x-kubernetes-int-or-string": True} | {"format": "int-or-string"}:
+            return evolve(check, expected_types=("integer", "string"))
+        case {"type": "string"}:
+            return for_a_string(check)
+        case {"type": "integer" | "number"}:
+            return evolve(check, expected_types=("number",))
+        case {"type": "boolean" | "array" | "object" as declared}:
+            return evolve(check, expected_types=(declared,))
+    return check
 
 
 async def _schemas(api: CallsApi, resource: Resource) -> Mapping[str, Any]:
@@ -45,8 +52,8 @@ async def _schemas(api: CallsApi, resource: Resource) -> Mapping[str, Any]:
     return _member(_member(found, "components"), "schemas")
 
 
-def _type_at(schemas: Mapping[str, Any], resource: Resource, steps: Steps) -> object:
-    """Return the `type` that the schemas declare for a field of the resource, or None."""
+def _schema_at(schemas: Mapping[str, Any], resource: Resource, steps: Steps) -> Mapping[str, Any]:
+    """Return the schema of a field of the resource, which is empty if the field is not declared."""
     kind = {"group": resource.group, "version": resource.version, "kind": resource.kind}
     schema: Mapping[str, Any] = {}
     for candidate in schemas.values():
@@ -60,7 +67,7 @@ def _type_at(schemas: Mapping[str, Any], resource: Resource, steps: Steps) -> ob
         match schema:
             case {"$ref": str(reference)} | {"allOf": [{"$ref": str(reference)}]}:
                 schema = _member(schemas, reference.rpartition("/")[2])
-    return schema.get("type")
+    return schema
 
 
 def _member(schema: Mapping[str, Any], name: str) -> Mapping[str, Any]:

@@ -121,8 +121,15 @@ async def test_a_number_comes_back_as_typed(core: Cluster, capsys: pytest.Captur
 
 
 async def test_a_field_whose_type_the_server_knows(core: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
-    """When the server accepts only a string or only a number in the missing field, the value should be stored as that."""
-    schema = {"type": "object", "properties": {"version": {"type": "string"}, "size": {"type": "number"}}}
+    """When the server accepts only some types in the missing field, the value should be stored as one of them."""
+    properties = {
+        "version": {"type": "string"},
+        "size": {"type": "number"},
+        "port": {"x-kubernetes-int-or-string": True},
+        "limit": {"x-kubernetes-int-or-string": True},
+        "hosts": {"type": "array", "items": {"type": "string"}},
+    }
+    schema = {"type": "object", "properties": properties}
     widgets, namespace = await core.widgets(schema=schema), await core.namespace()
     await core.discovered(widgets)
 
@@ -151,6 +158,9 @@ async def test_a_field_whose_type_the_server_knows(core: Cluster, capsys: pytest
         (widgets, "metadata.labels.costcenter", "4711", "4711"),
         (widgets, "spec.version", "4711", "4711"),
         (widgets, "spec.size", "1.50", 1.5),
+        (widgets, "spec.port", "80", 80),
+        (widgets, "spec.limit", "1.5", "1.5"),
+        (widgets, "spec.hosts", shlex.quote('[\n  "a"\n]'), ["a"]),
     ]:
         await core.shell(f"VALUE={typed}; {(await commands_for(core, capsys, resource, namespace, path))['a']}")
         stored = await core.get(resource, "a", namespace=namespace)
