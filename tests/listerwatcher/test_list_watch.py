@@ -364,6 +364,7 @@ async def test_bookmarks_and_errors() -> None:
         ({"items": {"a": host()}, "metadata": {"resourceVersion": "1"}}, "no list of items"),
         ({"items": []}, "no resourceVersion"),
         ({"items": [], "metadata": {"resourceVersion": None}}, "no resourceVersion"),
+        ({"items": [], "metadata": {"resourceVersion": 3.0}}, "must be a string or an integer"),
     ],
 )
 async def test_a_list_of_the_wrong_shape(result: object, fault: str) -> None:
