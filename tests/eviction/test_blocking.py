@@ -102,10 +102,13 @@ def test_arguments_are_forwarded(client, monkeypatch):
 def test_ctrl_c(server, evictions, client):
     """When Ctrl-C interrupts a blocked drain, it should have ended its watches, so that no eviction can follow."""
     server.create(BUDGETS, budget("one", {"app": "one"}, allowed=0))
+    reports = []
 
-    def on_progress(_):
-        eventually(lambda: server.open_watches(BUDGETS))
-        signal.raise_signal(signal.SIGINT)
+    def on_progress(progress):
+        reports.append(progress)
+        if len(reports) == 1:
+            eventually(lambda: server.open_watches(BUDGETS))
+            signal.raise_signal(signal.SIGINT)
 
     with interruptible(), pytest.raises(KeyboardInterrupt):
         blocking.drain(client, "one", on_progress=on_progress, retry_interval=0.01, **OPTIONS)
