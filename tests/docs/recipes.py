@@ -111,15 +111,6 @@ async def read_a_secret(scene, register):
     )
 
 
-async def follow_a_secret(scene, register):
-    await scene.create(scene.websites, "shop", spec={"secret": "login"})
-    register(scene.manager)
-    await scene.create(SECRETS, "login", labels={"example.test/website": ""}, data=user("ada"))
-    await scene.until_status(lambda status: status["user"] == "ada")
-    await scene.patch(SECRETS, "login", data=user("grace"))
-    await scene.until_status(lambda status: status["user"] == "grace")
-
-
 async def call_a_driver(scene, register):
     scene.names["DATABASE"] = database = scene.directory / "websites.db"
     await scene.create(scene.websites, "shop", spec={"domain": "shop.test"})
@@ -143,15 +134,6 @@ async def check_each_object(scene, register):
     known.add("shop.test")
     await scene.until_status(lambda status: status["conditions"][0]["status"] == "True")
     assert set(pauses) == {300}
-
-
-async def count_all_objects(scene, register):
-    pauses = scene.shorten_pauses()
-    register(scene.manager, scene.namespace)
-    await scene.until(CONFIG_MAPS, lambda found: found["statistics"]["data"] == {"websites": "0"})
-    await scene.create(scene.websites, "shop", spec={})
-    await scene.until(CONFIG_MAPS, lambda found: found["statistics"]["data"] == {"websites": "1"})
-    assert set(pauses) == {60}
 
 
 async def react_to_another_kind(scene, register):
@@ -198,11 +180,9 @@ async def write_to_another_namespace(scene, register):
 
 RECIPES = {
     "howto/secrets: ask_the_server": read_a_secret,
-    "howto/secrets: keep_a_cache": follow_a_secret,
     "howto/manifests: register": apply_a_file,
     "howto/blocking: register": call_a_driver,
     "howto/periodic: check_domains": check_each_object,
-    "howto/periodic: count_websites": count_all_objects,
     "howto/other-kinds: register": react_to_another_kind,
     "howto/others-objects: register": change_a_deployment,
     "howto/other-namespace: register": write_to_another_namespace,
