@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -18,7 +19,8 @@ from informer.core.tasks import create_task
 _log = logging.getLogger("informer.api")
 
 # The library chooses the format of each request and response itself.
-_OUR_HEADERS = {"accept", "content-type"}
+_OUR_HEADERS = {"Accept", "Content-Type"}
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")  # A tab is allowed.
 
 
 class BorrowedLogin:
@@ -93,11 +95,12 @@ class BorrowedLogin:
     def _follow_headers(self, token: Mapping[str, str]) -> None:
         cookie = {"Cookie": self._client.cookie} if self._client.cookie else {}
         merged = {**self._client.default_headers, **cookie, **token}  # In the client's order of precedence.
-        headers = [(name, _header_text(name, value)) for name, value in merged.items()]
-        # If two spellings of this header are set, the client sends both, and the API server uses the first.
-        authorization = next((value for name, value in headers if name.lower() == "authorization"), "")
+        # If two spellings of a header are set, the client sends both. aiohttp does so only if they are spelled alike.
+        headers = [(name.title(), _header_text(name, value)) for name, value in merged.items()]
+        # The API server uses the first of these.
+        authorization = next((value for name, value in headers if name == "Authorization"), "")
         self.credentials = Credentials(authorization)
-        self.identity_headers = [one for one in headers if one[0].lower() not in {"authorization", *_OUR_HEADERS}]
+        self.identity_headers = [one for one in headers if one[0] not in {"Authorization", *_OUR_HEADERS}]
 
     def _follow_route(self) -> None:
         route = read_route(self._client)
@@ -125,8 +128,14 @@ class BorrowedLogin:
 
 
 def _header_text(name: str, value: object) -> str:
-    # A token that was read from a file may end with a newline.
-    text = (value.decode(errors="surrogateescape") if isinstance(value, bytes) else str(value)).strip()
-    if not text.replace("\t", " ").isprintable():
+    """Return the string for which aiohttp, which writes UTF-8, sends the same bytes as the client, which writes Latin-1."""
+    if not isinstance(value, str | bytes):  # For a member of a string enum, `str` would return its name.
+        value = str(value)
+    try:
+        raw = value if isinstance(value, bytes) else value.encode("latin-1")
+        text = raw.strip().decode()  # A token that was read from a file may end with a newline.
+    except UnicodeError:
+        raise plain_config_error(f"the client's {name} header is not sent as UTF-8; set it to value.encode()") from None
+    if _CONTROL_CHARACTER.search(text):
         raise plain_config_error(f"the client's {name} header holds a line break or a control character; remove it")
     return text

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import enum
 import ssl
 import threading
 
@@ -77,6 +78,39 @@ async def test_the_same_headers(server, path, monkeypatch, settings, headers):
     ignored = {"accept-encoding", "content-type"}
     theirs, ours = ({name.lower(): one[name] for name in one if name.lower() not in ignored} for one in server.headers)
     assert ours == theirs
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Impersonate-User": "first", "impersonate-user": "second"},
+        {"Impersonate-Group": "a", "impersonate-group": "b", "IMPERSONATE-GROUP": "c"},
+        {"Impersonate-User": enum.Enum("User", {"VIEWER": "viewer"}, type=str).VIEWER},
+        {"Impersonate-User": "jörg".encode()},
+        {"Impersonate-User": "jörg 李\u00a0à".encode().decode("latin-1")},
+    ],
+)
+async def test_the_same_impersonation(server, headers):
+    """When a header is set in several spellings, or is no plain ASCII string, it should send what the client sends."""
+    client = official_client(server.url)
+    client.default_headers |= headers
+    assert await ask_official(client)
+    assert await ask_borrowed(client)
+    theirs, ours = (one.getall(next(iter(headers))) for one in server.headers)
+    assert ours == theirs
+    assert len(ours) == len(headers)
+
+
+@pytest.mark.parametrize("user", ["s3cret-ö", "s3cret-李", b"s3cret-\xf6"])
+async def test_a_header_that_is_not_utf8(server, user):
+    """When the client would not send a header as UTF-8, the request should fail instead of naming another user."""
+    client = official_client(server.url)
+    client.set_default_header("Impersonate-User", user)
+    async with Borrowed(client) as api:
+        with pytest.raises(ApiError, match="Impersonate-User header is not sent as UTF-8") as caught:
+            await request(api, "GET", "/", timeout=60)
+    assert "s3cret" not in f"{caught.value} {caught.value.__cause__.__context__!r}"
+    assert server.headers == []
 
 
 async def test_later_changes(server):
@@ -258,6 +292,14 @@ async def test_a_proxy_without_tls(server):
     client = official_client("http://127.0.0.1:1", proxy=server.url, proxy_headers=PROXY_PASSWORD)
     assert await ask_borrowed(client)
     assert server.headers[0].getall("Proxy-Authorization") == [*PROXY_PASSWORD.values()]
+
+
+async def test_a_password_in_the_url_of_the_proxy(server):
+    """When the proxy's URL has a password, it should not be sent, because the client does not send it either."""
+    client = official_client(server.url, proxy=server.url.replace("//", "//me:s3cret@"))
+    assert await ask_official(client)
+    assert await ask_borrowed(client)
+    assert [one.get("Proxy-Authorization") for one in server.headers] == [None, None]
 
 
 async def test_the_proxy_of_the_environment(server, monkeypatch):
