@@ -151,3 +151,10 @@ def test_an_in_memory_source(threaded):
     threaded.add_resource(PODS)
     with pytest.raises(RuntimeError, match="serves from a thread"):
         asyncio.run(FakeListerWatcher(PODS, cluster=threaded).list(ListOptions()))
+
+
+def test_wait_for_the_work_of_a_thread(threaded):
+    """When a condition becomes true without any request, it should still end the wait."""
+    answers = iter([False, False, True])
+    asyncio.run(threaded.wait_until(lambda: next(answers)))
+    assert list(answers) == []
