@@ -238,7 +238,7 @@ class InformerFactory:
         async def wait() -> None:
             await self._lifetime.factory.wait_for_sync(timeout=timeout)
 
-        self._lifetime.run(wait)
+        self._lifetime.wait_for_sync(wait)
 
     @property
     def informers(self) -> Sequence[SharedInformer[Any]]:

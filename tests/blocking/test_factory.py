@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry
 import informer
 from informer import ConfigError, InformerError, InformerOptions, Metadata, NotSyncedError, SyncError, blocking, checks
 from informer.resources import PODS
+from informer.testing import faults
 from tests.blocking.support import Calls, eventually, no_thread_left, open_client, pod, touch, wait_for_ctrl_c
 from tests.processes import SECONDS, interruptible
 
@@ -65,6 +66,21 @@ def test_forbidden(server, factory):
             waiter.wait_for_sync(timeout=0.01)
     with pytest.raises(NotSyncedError, match=r"; call wait_for_sync\(\)"):
         pods.lister.list()
+
+
+@pytest.mark.parametrize("of_factory", [True, False])
+def test_stop_during_the_wait_for_sync(server, factory, monkeypatch, of_factory):
+    """When a stop ends the wait for the sync, it should give that as the cause."""
+    waiting, for_sync = threading.Event(), informer.informers.waiting.for_sync
+    monkeypatch.setattr("informer.informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))
+    server.faults.add(lambda _: True, faults.Delay(10 * SECONDS), times=None)
+    pods = factory.informer(PODS)
+    with ThreadPoolExecutor(1) as pool:
+        wait = pool.submit((factory if of_factory else pods).wait_for_sync, timeout=SECONDS)
+        assert waiting.wait(SECONDS)
+        factory.stop()
+        with pytest.raises(SyncError, match=r"^the factory was stopped during the wait: pods\.v1 is not synced"):
+            wait.result()
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from informer import Added, InformerOptions, Removed, Updated, blocking
+from informer import Added, InformerError, InformerOptions, Removed, SyncError, Updated, blocking
 from informer.resources import PODS
 from tests.blocking.support import Calls, eventually, pod, touch, wait_for_ctrl_c
 from tests.processes import SECONDS, interruptible
@@ -85,6 +85,45 @@ def test_remove_from_handlers(pods, count):
     registrations = [pods.add_handler(on_add=partial(on_add, number)) for number in range(count)]
     together.wait(SECONDS)
     assert [calls.next() for _ in range(count)] == ["a"] * count
+
+
+def test_wait_for_a_handler(pods):
+    """When a handler is still in its last initial add, it should keep the wait for that handler's sync waiting."""
+    calls, release = Calls(), threading.Event()
+
+    def added(new):
+        calls.put(new.name)
+        if new.name == "b":
+            release.wait(SECONDS)
+
+    registration = pods.add_handler(on_add=added)
+    assert [calls.next(), calls.next()] == ["a", "b"]
+    with pytest.raises(SyncError, match="has not heard of every initial object"):
+        registration.wait_for_sync(timeout=0.01)
+    release.set()
+    registration.wait_for_sync(timeout=SECONDS)
+
+
+def test_a_handler_waits_for_itself(pods):
+    """When a handler waits for its own sync, it should raise instead of hanging."""
+    registrations, errors = Calls(), Calls()
+
+    def added(_):
+        registration = registrations.next()
+        try:
+            registration.wait_for_sync(timeout=SECONDS)
+        except InformerError as error:
+            errors.put(str(error))
+        registration.remove()
+
+    registrations.put(pods.add_handler(on_add=added))
+    assert "cannot wait for its own sync" in errors.next()
+
+
+def test_changes_without_with(pods):
+    """When the result of `changes()` is iterated directly, it should name the missing `with`."""
+    with pytest.raises(TypeError, match=r"with pods\.changes\(\) as changes"):
+        list(pods.changes())
 
 
 def test_changes(server, pods):

@@ -23,6 +23,7 @@ TWINS = [
     (informer.SharedInformer.add_handler, blocking.SharedInformer.add_handler, {"in_thread"}),
     (informer.SharedInformer.changes, blocking.SharedInformer.changes, set()),
     (informer.Registration.remove, blocking.Registration.remove, set()),
+    (informer.Registration.wait_for_sync, blocking.Registration.wait_for_sync, set()),
     (informer.wait_for, blocking.wait_for, set()),
     (informer.wait_for_deletion, blocking.wait_for_deletion, set()),
     (eviction.drain, eviction.blocking.drain, set()),
