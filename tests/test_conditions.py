@@ -176,3 +176,18 @@ def test_mistakes() -> None:
         has_condition("Ready", False)
     with pytest.raises(ValueError, match="not the type of a condition"):
         has_condition("Ready=False")
+
+
+def test_failed_workload_points_to_its_pods() -> None:
+    """When a Job or a rollout has failed, it should name the failed indexes and the command that shows the pods."""
+    spec = {**WORKLOAD, "selector": {"matchLabels": {"app": "web"}}}
+    with pytest.raises(WaitError, match=r"failed indexes are 1,3-5; .*`kubectl describe pods -n shop -l app=web`"):
+        job_succeeded(made("Job", spec, {**FAILED, "failedIndexes": "1,3-5"}))
+    with pytest.raises(WaitError, match="`kubectl describe pods -n shop -l app=web`"):
+        rolled_out(made("Deployment", spec, {"observedGeneration": 2, "conditions": STUCK}))
+
+
+def test_watch_event() -> None:
+    """When it is given a watch event instead of the object, it should raise instead of returning False forever."""
+    with pytest.raises(TypeError, match="watch event"):
+        job_succeeded({"type": "MODIFIED", "object": job(COMPLETE)})

@@ -141,7 +141,7 @@ def wait_for_deletion(
         ConfigError: The client has a setting that cannot be honored.
         InformerError: The connection was closed before or during the wait.
         TypeError: An argument has the wrong type.
-        ValueError: The name or namespace is invalid or missing.
+        ValueError: The name or namespace is invalid or missing, or `uid` is not a UID.
     """
 
     async def wait(api: CallsApi, _: CallBack) -> None:

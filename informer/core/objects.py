@@ -149,7 +149,7 @@ class KubeObject(Struct, gc=False, frozen=True, eq=False):
                 raise AttributeError(f"a KubeObject has no attribute {name!r}; read {_ELSEWHERE[name]}")
             raise AttributeError(
                 f"a KubeObject has no attribute {name!r}; a member of the object is read as obj[{name!r}]."
-                " To get instances of your own class instead, pass model= to factory.informer()"
+                " To get instances of your own class instead, pass model= to factory.informer() or wait_for()"
             )
 
     def __eq__(self, other: object) -> bool:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from informer.core.objects import KubeObject
 from informer.core.problems import excerpt
 from informer.core.resource import Resource
-from informer.models.status import StatusView, explanation, mapping
+from informer.models.status import StatusView, explanation, mapping, mappings
 
 _MAX_NOTES = 20
 
@@ -19,8 +18,8 @@ def summarize(obj: KubeObject, resource: Resource) -> str:
         details = ["its status is not shown, because the resource is sensitive"]
         return "; ".join([*_deletion(obj), *details])
     view = StatusView.of(obj)
-    notes = [*_deletion(obj), *_obstacles(view), *view.container_problems(), *_status(view)]
-    return "; ".join([*(notes[:_MAX_NOTES] or ["it has no status"]), *_where_to_look(view)])
+    notes = [*_deletion(obj), *_obstacles(view), *_initialization(view), *view.container_problems(), *_status(view)]
+    return "; ".join([*(notes[:_MAX_NOTES] or ["it has no status"]), *view.where_to_look()])
 
 
 def _deletion(obj: KubeObject) -> Iterator[str]:
@@ -39,8 +38,25 @@ def _obstacles(view: StatusView) -> Iterator[str]:
         yield "it is suspended (spec.suspend)"
     if mapping(view.spec.get("updateStrategy")).get("type") == "OnDelete":
         yield "its update strategy is OnDelete, so a pod is updated only after someone has deleted it"
+    elif view.kind == "StatefulSet" and _update_is_blocked(view):
+        yield "its update waits until every pod is Ready, so after a rollback or a fix, delete the broken pod"
+    if view.condition("FailureTarget").get("status") == "True" and not view.condition("Failed"):
+        yield "it will fail once its pods have terminated"
     if view.is_outdated(view.status):
         yield f"its controller has not observed generation {view.metadata['generation']} yet"
+
+
+def _update_is_blocked(view: StatusView) -> bool:
+    """Return whether a StatefulSet has old pods, and a pod that keeps it from replacing them (kubernetes#67250)."""
+    ordered = view.spec.get("podManagementPolicy") != "Parallel"
+    return ordered and max(view.count("updatedReplicas"), view.count("readyReplicas")) < view.count("replicas")
+
+
+def _initialization(view: StatusView) -> Iterator[str]:
+    if view.status.get("phase") == "Pending":
+        for container in mappings(view.status.get("initContainerStatuses")):
+            if "running" in mapping(container.get("state")):
+                yield f"init container {excerpt(str(container.get('name')))} is running"
 
 
 def _status(view: StatusView) -> Iterator[str]:
@@ -55,12 +71,3 @@ def _status(view: StatusView) -> Iterator[str]:
         has_own_generation = "observedGeneration" in condition
         age = " for an older generation" if has_own_generation and view.is_outdated(condition) else ""
         yield f"{state}{age}{explanation(condition)}"
-
-
-def _where_to_look(view: StatusView) -> Iterator[str]:
-    """Point to a workload's pods, because only their status shows an image that cannot be pulled or a crash loop."""
-    labels = mapping(mapping(view.spec.get("selector")).get("matchLabels"))
-    if labels and "template" in view.spec and not view.terminating:
-        selector = ",".join(f"{key}={value}" for key, value in labels.items())
-        command = ["kubectl", "describe", "pods", "-n", str(view.metadata.get("namespace")), "-l", selector]
-        yield f"for the state of its pods, run `{excerpt(shlex.join(command), 1000)}`"

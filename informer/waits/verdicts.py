@@ -6,7 +6,8 @@ from __future__ import annotations
 
 import inspect
 import math
-from collections.abc import Callable
+import re
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, TypeVar, overload
 
 from attrs import define
@@ -139,12 +140,11 @@ async def wait_for_deletion(
             unknown resource, or the server was unavailable at the timeout.
         QuarantinedError: The object is not valid JSON.
         TypeError: An argument has the wrong type.
-        ValueError: The name or namespace is invalid or missing.
+        ValueError: The name or namespace is invalid or missing, or `uid` is not a UID.
     """
     api = find_api_client(api_client, instead="informer.blocking.wait_for_deletion")
     _require_seconds("timeout", timeout)
-    if not isinstance(uid, str):  # It would differ from every UID, so the wait would succeed at once.
-        raise TypeError(f"uid must be a string, not a {type(uid).__name__}")
+    _require_uid(uid, name)
     observer = Observer(api, resource, name, namespace)
     wait = _DeletionWait(uid)
     if await observer.run(wait.decide, timeout):
@@ -245,7 +245,17 @@ def _is_true(result: object) -> bool:
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError("the condition returned a coroutine that nothing awaits")
+    if isinstance(result, Iterator | AsyncIterator):
+        raise TypeError("the condition returned an iterator, which is always true; pass it to any() or all()")
     return bool(result)
+
+
+def _require_uid(uid: object, name: str) -> None:
+    """Reject a value that differs from every UID, because the wait would succeed at once."""
+    if not isinstance(uid, str):
+        raise TypeError(f"uid must be a string, not a {type(uid).__name__}")
+    if uid and (uid == name or re.search(r"""[\s'"]""", uid)):
+        raise ValueError(f"{uid!r:.200} is not a UID; pass the object's metadata.uid, without quotes or whitespace")
 
 
 def _require_seconds(argument: str, value: object) -> None:

@@ -23,6 +23,11 @@ def container(**state):
     return [{"name": "main", "state": state}]
 
 
+def restarted(*, ready, **state):
+    killed = {"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "its log"}}
+    return {"status": {"containerStatuses": [{"name": "main", "ready": ready, "state": state, "lastState": killed}]}}
+
+
 @pytest.mark.parametrize(
     ("parts", "expected"),
     [
@@ -48,11 +53,47 @@ def container(**state):
             {"spec": {"template": {}, "selector": {"matchLabels": {"app": "a; b"}}}, "status": {"active": 1}},
             "active=1; for the state of its pods, run `kubectl describe pods -n shop -l 'app=a; b'`",
         ),
+        (
+            {"kind": "Job", "spec": {"template": {}, "selector": {"matchLabels": {"a": "b"}}}, "status": {"ready": 0}},
+            (
+                "ready=0; for the state of its pods, run `kubectl describe pods -n shop -l a=b`;"
+                " if a pod is missing, run `kubectl describe job -n shop web`"
+            ),
+        ),
+        (
+            restarted(ready=False, waiting={"reason": "CrashLoopBackOff"}),
+            "container main is waiting (CrashLoopBackOff); container main previously exited with 137 (OOMKilled)",
+        ),
+        (restarted(ready=False, running={}), "container main previously exited with 137 (OOMKilled)"),
+        (
+            {"status": {"phase": "Pending", "initContainerStatuses": container(running={})}},
+            "init container main is running; its phase is Pending",
+        ),
+        ({"status": {"phase": "Running", "initContainerStatuses": container(running={})}}, "its phase is Running"),
+        (
+            {"status": {"conditions": [condition("FailureTarget")]}},
+            "it will fail once its pods have terminated; FailureTarget=True",
+        ),
     ],
 )
 def test_summary(parts, expected) -> None:
     """When an object is held up, it should name the cause in one line."""
     assert summary(**parts) == expected
+
+
+def test_recovered_container() -> None:
+    """When a container is Ready again after a crash, it should not mention the crash."""
+    assert "exited" not in summary(**restarted(ready=True, running={}))
+
+
+@pytest.mark.parametrize(
+    ("spec", "updated", "ready", "blocked"),
+    [({}, 1, 1, True), ({}, 2, 1, False), ({}, 1, 2, False), ({"podManagementPolicy": "Parallel"}, 1, 1, False)],
+)
+def test_blocked_stateful_set(spec, updated, ready, blocked) -> None:
+    """When a pod that is not Ready blocks the update of a StatefulSet, it should say that the pod must be deleted."""
+    status = {"replicas": 2, "updatedReplicas": updated, "readyReplicas": ready}
+    assert ("delete the broken pod" in summary(kind="StatefulSet", spec=spec, status=status)) == blocked
 
 
 def test_sensitive() -> None:

@@ -225,6 +225,8 @@ async def test_cancelled() -> None:
         ({"condition": "Complete"}, TypeError, "must be a function"),
         ({"condition": conditions.has_condition}, TypeError, "returns the condition"),
         ({"condition": lambda _: conditions.has_condition("Complete")}, TypeError, "returned a function"),
+        ({"condition": lambda job: (key == "absent" for key in job)}, TypeError, "returned an iterator"),
+        ({"condition": lambda _: filter(None, [])}, TypeError, "returned an iterator"),
         ({"condition": conditions.rolled_out}, TypeError, "not a 'Job'"),
         ({"model": Run}, TypeError, "write a condition for your own class"),
     ],
@@ -267,3 +269,12 @@ async def test_deletion_of_a_replaced_object() -> None:
         await wait_for_deletion(api, JOBS, "migrate", namespace="shop", uid=uid, timeout=None)
         with pytest.raises(TypeError, match="uid must be a string"):
             await wait_for_deletion(api, JOBS, "migrate", namespace="shop", uid=7, timeout=None)
+
+
+@pytest.mark.parametrize("template", ["{uid}\n", "'{uid}'", '"{uid}"', "migrate"])
+async def test_malformed_uid(template) -> None:
+    """When `uid` is kubectl's raw output or the name, it should raise instead of reporting the object as deleted."""
+    async with serving_a_job() as (server, api):
+        uid = template.format(uid=server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"])
+        with pytest.raises(ValueError, match="is not a UID"):
+            await wait_for_deletion(api, JOBS, "migrate", namespace="shop", uid=uid, timeout=0)
