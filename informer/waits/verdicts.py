@@ -160,19 +160,22 @@ class _ConditionWait:
     """The state of one call of `wait_for`.
 
     Attributes:
+        uid: The UID of the object, or an empty string until it has been seen.
         latest: The latest state of the object, or None until the object has been seen.
     """
 
     subject: str
     condition: Callable[[Any], object]
     wait_for_creation: bool
+    uid: str = ""
     latest: KubeObject | None = None
 
     async def decide(self, seen: Observation) -> bool:
         """Return whether the condition is met, or raise if it never will be."""
         if isinstance(seen, Absent):
             return await self._decide_absent(seen.final_state)
-        if self.latest is not None and seen.uid != self.latest.uid:
+        self.uid = self.uid or seen.uid
+        if _is_replacement(seen, self.uid):
             raise self._deleted("was deleted and created again")
         if isinstance(seen, QuarantinedObject):
             raise QuarantinedError(seen)
@@ -223,12 +226,17 @@ class _DeletionWait:
         if isinstance(seen, Absent):
             return True
         self.uid = self.uid or seen.uid
-        if seen.uid != self.uid:
+        if _is_replacement(seen, self.uid):
             return True
         if isinstance(seen, QuarantinedObject):
             raise QuarantinedError(seen)
         self.latest = seen
         return False
+
+
+def _is_replacement(seen: KubeObject | QuarantinedObject, uid: str) -> bool:
+    """Return whether another object has taken the name. An unreadable UID is empty, and is no evidence of that."""
+    return bool(seen.uid) and seen.uid != uid
 
 
 def require_condition(condition: Callable[[Any], object] | None) -> None:

@@ -192,6 +192,43 @@ async def test_malformed() -> None:
             await wait_for_deletion(api, JOBS, "bad", namespace="shop", timeout=600)
 
 
+@pytest.mark.parametrize("moment", ["before a single look", "before the wait", "while watching", "while polling"])
+@pytest.mark.parametrize(
+    ("raw", "error", "message"),
+    [
+        (
+            '{"metadata":{"name":"migrate","namespace":"shop","resourceVersion":"%s"},"spec":tru}',
+            QuarantinedError,
+            "JSON",
+        ),
+        ('{"metadata":{"name":"migrate","namespace":"shop","resourceVersion":"%s","uid":5}}', TimeoutError, "after"),
+    ],
+    ids=["malformed without a UID", "unreadable UID"],
+)
+@pytest.mark.parametrize("for_deletion", [True, False])
+async def test_unreadable_uid(for_deletion, raw, error, message, moment) -> None:
+    """When the UID of the object cannot be read, it should not take the object for a replacement."""
+    async with serving_a_job() as (server, api):
+        uid = server.get(JOBS, "migrate", namespace="shop")["metadata"]["uid"]
+
+        def corrupt():
+            server.put_raw(JOBS, "migrate", lambda version: (raw % version).encode(), namespace="shop")
+
+        if moment == "while polling":
+            server.forbid(JOBS, "watch")
+        if moment.startswith("before"):
+            corrupt()
+        else:
+            asyncio.get_running_loop().call_later(2, corrupt)
+        arguments = {"namespace": "shop", "timeout": 0 if moment == "before a single look" else 60}
+        if for_deletion:
+            waiting = wait_for_deletion(api, JOBS, "migrate", uid=uid, **arguments)
+        else:
+            waiting = wait_for(api, JOBS, "migrate", conditions.job_succeeded, **arguments)
+        with pytest.raises(error, match=message):
+            await waiting
+
+
 async def test_cancelled() -> None:
     """When the caller is cancelled, it should leave no watch and no task."""
     async with serving_a_job() as (server, api):
