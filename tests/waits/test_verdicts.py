@@ -229,6 +229,13 @@ async def test_unreadable_uid(for_deletion, raw, error, message, moment) -> None
             await waiting
 
 
+async def test_dict_as_model() -> None:
+    """When `model=dict` is passed, the error should say to omit it, and that only informers take `decode=`."""
+    async with serving_a_job() as (_, api):
+        with pytest.raises(TypeError, match=r"decode= to an informer.*omit model="):
+            await wait_for(api, JOBS, "migrate", bool, model=dict, namespace="shop", timeout=0)
+
+
 async def test_cancelled() -> None:
     """When the caller is cancelled, it should leave no watch and no task."""
     async with serving_a_job() as (server, api):
