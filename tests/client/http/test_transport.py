@@ -123,6 +123,34 @@ def test_causes() -> None:
     assert transport.status_error(WHAT, 504, body, {}).version_too_large
 
 
+WRONG_TYPE = "json: cannot unmarshal number into Go struct field Secret.data of type []uint8"
+
+
+def rejected_patch(value):
+    """Return the API server's response to a patch whose result has a value of the wrong type."""
+    quoted = json.dumps(json.dumps({"data": {"a": value, "b": 5}, "metadata": {}}))
+    cause = {"reason": "FieldValueInvalid", "field": "patch", "message": f"Invalid value: {quoted}: {WRONG_TYPE}"}
+    status = {"reason": "Invalid", "message": f'"" is invalid: patch: {cause["message"]}'}
+    return json.dumps(STATUS | status | {"details": {"causes": [cause]}}).encode()
+
+
+@pytest.mark.parametrize("size", [1, 5000])
+def test_the_reason_of_a_rejected_patch(size):
+    """When the server quotes a patched object of any size, the message should still end with the reason."""
+    text = str(transport.status_error(WHAT, 422, rejected_patch('": ' * size), {}))
+    assert text.endswith(f": {WRONG_TYPE}")
+    assert text.count(WRONG_TYPE) == 1
+    assert len(text) < 1200
+
+
+@pytest.mark.parametrize("size", [1, 500])
+def test_the_causes_of_a_sensitive_resource(size):
+    """When the server quotes a patched Secret, no attribute of the error should hold its values."""
+    error = transport.status_error(WHAT, 422, rejected_patch("hunter2" * size), {}, sensitive=True)
+    assert "hunter2" not in repr(vars(error))
+    assert [(cause["reason"], cause["field"]) for cause in error.causes] == [("FieldValueInvalid", "patch")]
+
+
 # ---------------------------------------------------------------------- the request
 
 
