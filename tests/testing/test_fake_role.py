@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 import yaml
 
 from informer.core.resource import Resource
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, FakeDeployment
 from tests.controller.managing import managing
 
 from .conftest import WIDGETS, Http, widget
@@ -68,6 +70,28 @@ async def test_one_namespace(server: FakeApiServer, http: Http):
     await http("GET", "/api/v1/pods")
     with pytest.raises(ValueError, match="GET /api/v1/pods, which is about the whole cluster"):
         server.role("x", namespace="team-a")
+
+
+async def test_the_lease_of_a_deployment():
+    """When a FakeDeployment has run, a Role in any namespace should cover its Lease, but no other Lease in `default`."""
+
+    async def operate(manager):
+        async with manager:
+            manager.controller(manager.factory.informer(WIDGETS, namespace="team-a"), lambda *_: asyncio.sleep(0))
+            await manager.run()
+
+    async with FakeApiServer() as server:
+        deployment = FakeDeployment(server)
+        try:
+            manager = await deployment.start(operate, [WIDGETS])
+            rules = yaml.safe_load(server.role("x", namespace="team-a"))["rules"]
+            assert [rule["verbs"] for rule in rules if rule["resources"] == ["leases"]] == [["get", "create", "update"]]
+
+            await manager.factory.informer(LEASES, namespace="default").wait_for_sync()
+            with pytest.raises(ValueError, match="leases, which is about namespace default"):
+                server.role("x", namespace="team-a")
+        finally:
+            await deployment.stop()
 
 
 async def test_the_events_of_a_manager(server: FakeApiServer):

@@ -6,12 +6,21 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from attrs import evolve
+
 from informer.testing.apiserver.requests import RecordedRequest
 
 VERBS: Final = ("get", "list", "watch", "create", "update", "patch", "delete", "deletecollection")
 # A program that creates a Lease later renews it, and one that creates an Event patches its count when it recurs. A test
 # may end before that second request, so the first verb implies the second.
 _FOLLOWS_CREATE: Final = {("coordination.k8s.io", "leases"): "update", ("", "events"): "patch"}
+
+
+def move_lease(request: RecordedRequest, lease: str, namespace: str) -> RecordedRequest:
+    """Return a request for this Lease in `default` as a pod in `namespace` would send it, and any other unchanged."""
+    is_for_leases = (request.group, request.plural, request.namespace) == ("coordination.k8s.io", "leases", "default")
+    is_for_lease = is_for_leases and (request.name == lease or request.verb == "create")  # a POST has no name
+    return evolve(request, namespace=namespace) if is_for_lease else request
 
 
 def role(
