@@ -35,7 +35,7 @@ def stored(spec: Any) -> KubeObject:
 
 def sent(reader: Reader[Any], obj: KubeObject, spec: Any, *, applies: bool = False) -> Any:
     """The spec that a run for that object sends."""
-    writer = SimpleNamespace(api=None, informers=list, warn_once=lambda *_: None)
+    writer = SimpleNamespace(api=None, informers=list, readers={}, warn_once=lambda *_: None)
     maker = InstanceWriter(
         writer, ReconciledModel(THINGS, obj, reader, None), THINGS, applies, lambda _: StoredObject(obj, True)
     )
