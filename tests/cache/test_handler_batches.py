@@ -8,6 +8,7 @@ from contextvars import ContextVar
 import pytest
 
 from informer import Added, InformerOptions, Removed, SharedInformer, Updated
+from informer.cache import handlers
 from informer.cache.daemon_thread import DaemonThread
 from tests.processes import SECONDS
 from tests.support import source
@@ -45,6 +46,7 @@ class Pause:
 async def test_one_switch(informer, monkeypatch):
     """When many changes are pending, it should hand them to the thread once, and count each as backlog until its end."""
     jobs, backlogs, submit = [], [], DaemonThread.submit
+    monkeypatch.setattr(handlers, "_BATCH_SECONDS", SECONDS)
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
     handler = informer.add_handler(
         on_add=lambda _: backlogs.append((handler.backlog, handler.has_synced)), in_thread=True
@@ -53,6 +55,28 @@ async def test_one_switch(informer, monkeypatch):
     assert len(jobs) == 1
     assert backlogs == [(left + 1, False) for left in range(200, 0, -1)]  # the sync marker counts too
     assert handler.backlog == 0
+
+
+async def test_a_long_batch(informer, monkeypatch):
+    """When a batch has used up its time, it should return to the loop, because the virtual clock limits each job."""
+    jobs, calls, submit = [], [], DaemonThread.submit
+    monkeypatch.setattr(handlers, "_BATCH_SECONDS", 0)
+    monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
+    await informer.add_handler(on_add=calls.append, on_change=calls.append, in_thread=True).wait_for_sync()
+    assert len(jobs) == len(calls) == 400
+
+
+async def test_a_removal_that_is_handed_to_the_loop(informer):
+    """When a call schedules the handler's removal on the loop without waiting for it, it should be the last call."""
+    loop, calls = asyncio.get_running_loop(), []
+
+    def once(obj):
+        calls.append(obj.name)
+        asyncio.run_coroutine_threadsafe(handler.remove(), loop)
+
+    handler = informer.add_handler(on_add=once, in_thread=True)
+    await asyncio.sleep(1)
+    assert calls == ["n000"]
 
 
 async def test_sync_in_the_middle(informer, fake):
