@@ -59,9 +59,10 @@ loop.run_until_complete(start())
 if os.fork() == 0:
     report()
     loop.run_until_complete(work())
+    report()  # between two runs of the loop
 else:
     os.wait()
 os._exit(0)
 """
     with program(START + source) as process:
-        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 2 None"]
+        assert process.stdout.read().splitlines() == [LEFT_BEHIND, "live 2 None", "live 2 None"]
