@@ -191,10 +191,10 @@ async def test_a_row_without_a_name(row: object, reason: str, caplog: pytest.Log
 
 @pytest.mark.parametrize("number", [7, 0, -1, 2**70, HTTPStatus.OK])
 async def test_integer_keys(number: int) -> None:
-    """When a row's name, namespace and uid are integers, they should become strings, and its columns should not."""
+    """When a row's name and namespace are integers, they should become strings, and its other fields should not."""
     row = {"metadata": {"name": number, "namespace": number, "uid": number, "resourceVersion": 1}, "id": 7}
     (item,) = (await scripted(row, resource=evolve(HOSTS, namespaced=True)).list(ListOptions())).items
-    assert (item.key, item.uid, item.object["id"]) == (f"{number:d}/{number:d}", f"{number:d}", 7)
+    assert (item.key, item.object["metadata"]["uid"], item.object["id"]) == (f"{number:d}/{number:d}", number, 7)
 
 
 @pytest.mark.parametrize("decode", [None, lambda obj: {"port": obj.get("port")}])
