@@ -12,7 +12,7 @@ from informer.checks import field_checks
 from informer.checks.field_checks import FieldCheck
 from informer.checks.value_types import TypeName, of_type
 from informer.codec.fields import Steps
-from informer.core.fix_values import A_STRING_VALUE
+from informer.core.fix_values import A_VALUE
 from informer.core.objects import KubeObject
 from informer.core.problems import JsonType, Problem
 
@@ -22,15 +22,13 @@ COMMA = "\\,"  # An escaped comma inside a value of --allow.
 
 def _required(path: str) -> FieldCheck:
     # The field's type is unknown, so the fix command must be able to store any type.
-    check = FieldCheck(
-        path, lambda _: None, "a value", nullable=False, required=True, expected_types=get_args(JsonType)
-    )
+    check = FieldCheck(path, lambda _: None, A_VALUE, nullable=False, required=True, expected_types=get_args(JsonType))
     return for_a_string(check) if _is_label_or_annotation(check.steps) else check
 
 
 def for_a_string(check: FieldCheck) -> FieldCheck:
     """Return a copy of a `required` check whose fix command always stores a string."""
-    return evolve(check, expected=A_STRING_VALUE, expected_types=("string",))
+    return evolve(check, expected_types=("string",))
 
 
 def _is_label_or_annotation(steps: Steps) -> bool:

@@ -5,6 +5,7 @@ The API server's OpenAPI document covers built-in kinds and CRDs alike, and ever
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -17,6 +18,9 @@ from informer.client.lister_watcher import CallsApi
 from informer.codec.fields import Steps
 from informer.core.errors import ApiError
 from informer.core.resource import Resource
+
+# The document only improves the fix commands, so a slow server must not hold up the report for long.
+_WAIT_SECONDS = 5.0
 
 
 async def with_field_types(api: CallsApi, resource: Resource, options: Sequence[CheckOption]) -> list[FieldCheck]:
@@ -46,8 +50,9 @@ async def _schemas(api: CallsApi, resource: Resource) -> Mapping[str, Any]:
     """Return the schemas of the resource's API version by name. They are unavailable before Kubernetes 1.24."""
     group = f"apis/{resource.group}" if resource.group else "api"
     try:
-        found = await document(api, f"/openapi/v3/{group}/{resource.version}")
-    except ApiError:
+        async with asyncio.timeout(_WAIT_SECONDS):
+            found = await document(api, f"/openapi/v3/{group}/{resource.version}")
+    except (ApiError, TimeoutError):
         return {}
     return _member(_member(found, "components"), "schemas")
 

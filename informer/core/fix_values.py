@@ -21,8 +21,8 @@ from informer.core.problems import FORMATS, JsonType, Problem
 # Encloses the parts of a patch that the shell must expand. It cannot occur in JSON.
 MARK = "\0"
 
-# The `expected` of `--check required:FIELD`, if the field is known to be a string.
-A_STRING_VALUE = "a value of type string"
+# The `expected` of `--check required:FIELD`.
+A_VALUE = "a value"
 
 # A custom check may give no `expected_types`. These patterns recognise a type in its `expected`, such as `int | null`
 # or `a number up to 9`.
@@ -90,7 +90,7 @@ def for_scripts(problem: Problem, variable: str) -> NewValue:
     message = _message(problem)
     if _is_string_only(problem) and problem.expected in FORMATS:
         return NewValue(f'"{_expansion(variable, message)}"')
-    if _is_string_only(problem) and problem.expected == A_STRING_VALUE:
+    if problem.expected_types == ("string",) and problem.expected == A_VALUE:
         # The type may be unknown on another cluster, where a script must write `VALUE='"5"'`. Accept that here too.
         script = f"${{/^{_JSON['string']}$/q;}};{_QUOTE}"
         return NewValue(_pipeline(variable, script), f"${{{variable}:?{message}}}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shlex
 from pathlib import Path
@@ -480,3 +481,17 @@ async def test_a_string_is_fixed_in_an_editor(server: FakeApiServer, cli: Cli) -
     assert f"correct spec.nodeDrainTimeout with:\n  kubectl edit {NODEPOOLS} bad -n clusters\n" in table
     assert "VALUE=" not in table
     assert (await cli(*arguments, "-o", "json")).json["bad"][0]["commands"][0].startswith("kubectl patch ")
+
+
+@pytest.mark.parametrize("field", ["spec.version", "metadata.labels.team"])
+@pytest.mark.parametrize("fault", [faults.Delay(3600), faults.status_answer(403, "Forbidden", "no")])
+async def test_required_without_openapi(server: FakeApiServer, cli: Cli, field: str, fault: faults.Fault) -> None:
+    """When the OpenAPI document is slow or forbidden, it should report a missing field soon, and in the usual words."""
+    server.create(NODEPOOLS, pool("a", labels={"tier": "web"}))
+    server.faults.add(match(when=lambda request: request.path.startswith("/openapi/")), fault)
+    loop = asyncio.get_running_loop()
+    start = loop.time()
+    found = await cli("scan", "nodepools", "-A", "--check", f"required:{field}", "-o", "json")
+    (bad,) = json.loads(found.out)["bad"]
+    assert (found.code, bad["problems"][0]["expected"]) == (1, "a value")
+    assert loop.time() - start < 10
