@@ -17,8 +17,8 @@ from informer.testing.apiserver.api_errors import status_body
 from informer.testing.apiserver.encoding import encode
 from informer.testing.apiserver.listener import Site
 
-PATIENCE_SECONDS = 2.0
-"""How long a connection may wait. A test may start a client first, and run the event loop shortly afterwards."""
+PATIENCE_SECONDS = 15.0
+"""How long a connection may wait. A test may start a client first, sleep for some seconds, and then run the loop."""
 _LOOKS = 20
 _MESSAGE = (
     "this FakeApiServer cannot respond, because the fixture fake_api_server needs an async test; "
