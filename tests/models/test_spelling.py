@@ -309,9 +309,6 @@ def test_typo_in_a_later_pydantic_attribute(caplog):
     assert "refersh" in caplog.text
 
 
-pydantic = pytest.importorskip("pydantic")
-
-
 def test_a_key_that_only_the_fast_path_has_read():
     """When a later object is the first to have an optional key, a write should know that spelling and not guess."""
     model = make("attrs", max_replicas=(int, 0))

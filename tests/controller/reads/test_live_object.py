@@ -8,7 +8,6 @@ import logging
 import traceback
 
 import attrs
-import pydantic
 import pytest
 import yaml
 from kubernetes_asyncio.client import V1ConfigMap
@@ -17,6 +16,8 @@ from informer import ApiError, Metadata, QuarantinedError, Resource
 from informer.testing import faults, match
 from tests.controller.operating import CONFIG_MAPS, NODES, SECRETS, WEBSITES, config_map, operating, owning, website
 from tests.controller.writes.stepping import stepping
+
+pydantic = pytest.importorskip("pydantic")
 
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
 VAULTS = Resource("example.test", "v1", "vaults", kind="Vault", sensitive=True)
