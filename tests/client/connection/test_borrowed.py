@@ -274,12 +274,13 @@ async def test_a_tilde_in_another_path(server, authority, setting):
     """When the path of the client certificate or its key starts with a tilde, it should fail, as the client does."""
     issued = authority.issue("me")
     files = {"ssl_ca_cert": authority.root.cert, "cert_file": issued.cert, "key_file": issued.key}
-    files[setting] = f"~/{files[setting].name}"
     async with tls_front(server.url, authority.server_context()) as front:
-        client = official_client(front.url, retries=0, **files)
+        client = official_client(front.url, retries=0, **(files | {setting: f"~/{files[setting].name}"}))
         assert not await ask_official(client)
         with pytest.raises(ConfigError, match="cannot load the client's cert_file and key_file"):
             await Borrowed(client).__aenter__()
+        # Keep this last: asyncio leaks a connection that it has only just accepted when the listener closes.
+        assert await ask_official(official_client(front.url, **files))
 
 
 async def test_a_new_authority(server, path, authority, caplog):
