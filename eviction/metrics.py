@@ -49,17 +49,20 @@ class EvictionMetrics:
         self._released: OrderedDict[Hashable, float] = OrderedDict()
         self._attempts = Counter(
             "eviction_attempts",
-            "Eviction requests by outcome, or by the kind of their refusal.",
+            "Eviction requests, by their outcome or by the reason for their rejection.",
             ["result"],
             registry=registry,
         )
         self._throttled = Counter(
-            "eviction_throttled", "Passes over a node that were not due, by the reason.", ["reason"], registry=registry
+            "eviction_throttled",
+            "Attempts to evict a node's pods that the throttle skipped without sending a request.",
+            ["reason"],
+            registry=registry,
         )
-        self._seconds = Histogram("eviction_request_seconds", "Duration of one eviction request.", registry=registry)
+        self._seconds = Histogram("eviction_request_seconds", "The duration of an eviction request.", registry=registry)
         self._resumed = Histogram(
             "eviction_resume_latency_seconds",
-            "From a budget's headroom to the pass that left nothing blocked.",
+            "How long evictions take to resume: from when a PodDisruptionBudget allows a disruption until the blocked evictions succeed.",
             buckets=(0.5, 1, 2, 5, 10, 30, 60, 300),
             registry=registry,
         )
@@ -121,5 +124,13 @@ class _Gauges:
         blocked = [denied for denied in self.throttle.snapshot() if denied.refusal is not None]
         oldest = max((denied.blocked_for for denied in blocked), default=0.0)
         keys = {denied.key.whole if isinstance(denied.key, PartOfKey) else denied.key for denied in blocked}
-        yield GaugeMetricFamily("eviction_blocked_keys", "Keys whose last attempt was refused.", value=len(keys))
-        yield GaugeMetricFamily("eviction_oldest_block_seconds", "Longest time a key has been refused.", value=oldest)
+        yield GaugeMetricFamily(
+            "eviction_blocked_keys",
+            "The number of throttle keys (nodes, PodDisruptionBudgets or pods) for which the last eviction was rejected.",
+            value=len(keys),
+        )
+        yield GaugeMetricFamily(
+            "eviction_oldest_block_seconds",
+            "How long evictions have been rejected for the node, PodDisruptionBudget or pod that has been blocked the longest.",
+            value=oldest,
+        )

@@ -16,10 +16,10 @@ RESULTS = ("success", "requeue", "error", "timeout", "terminal")
 _BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0)
 """The histogram buckets in seconds. Prometheus's default buckets end at 10 s, but a reconcile may take 120 s."""
 _GAUGES = (
-    ("informer_queue_depth", "Keys that wait for a worker.", "queue_depth"),
-    ("informer_workers", "How many runs there may be at a time.", "workers"),
-    ("informer_workers_active", "Runs under way.", "active"),
-    ("informer_longest_run_seconds", "Age of the oldest run under way.", "longest_run"),
+    ("informer_queue_depth", "The number of keys in the work queue that are waiting for a worker.", "queue_depth"),
+    ("informer_workers", "The maximum number of concurrent reconciles.", "workers"),
+    ("informer_workers_active", "The number of reconciles in progress.", "active"),
+    ("informer_longest_run_seconds", "How long the oldest reconcile in progress has been running.", "longest_run"),
 )
 
 
@@ -140,20 +140,39 @@ def families_of(registry: CollectorRegistry) -> _Families:
     if families is None:
         label = ["controller"]
         families = _known[registry] = _Families(
-            Counter("informer_reconcile", "Runs by result.", [*label, "result"], registry=registry),
-            Histogram("informer_reconcile_seconds", "How long runs take.", label, registry=registry, buckets=_BUCKETS),
+            Counter(
+                "informer_reconcile",
+                "Completed reconciles. result is success, requeue, error, timeout or terminal.",
+                [*label, "result"],
+                registry=registry,
+            ),
             Histogram(
-                "informer_queue_seconds", "How long keys wait for a worker.", label, registry=registry, buckets=_BUCKETS
+                "informer_reconcile_seconds", "The duration of a reconcile.", label, registry=registry, buckets=_BUCKETS
+            ),
+            Histogram(
+                "informer_queue_seconds",
+                "How long a key waits in the work queue before a worker reconciles it.",
+                label,
+                registry=registry,
+                buckets=_BUCKETS,
             ),
             Histogram(
                 "informer_unseen_write_seconds",
-                "How long it takes until the caches have seen the writes of a run.",
+                "How long it takes for the writes of a reconcile to appear in the caches.",
                 label,
                 registry=registry,
             ),
-            Gauge("informer_leader", "1 while this process leads.", ["manager"], registry=registry),
+            Gauge(
+                "informer_leader",
+                "1 while this process is the leader, and otherwise 0.",
+                ["manager"],
+                registry=registry,
+            ),
             Counter(
-                "informer_writes", "Writes by outcome.", ["manager", "resource", "verb", "outcome"], registry=registry
+                "informer_writes",
+                "Writes to the API server, including those that were skipped as no-ops.",
+                ["manager", "resource", "verb", "outcome"],
+                registry=registry,
             ),
         )
         registry.register(families)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import weakref
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import define, field
@@ -59,21 +59,43 @@ class Recorder:
         """Remove the informer's metric series, because the informer has stopped."""
 
 
-_GAUGES = (
-    ("informer_objects", "Objects in the store."),
-    ("informer_quarantined_objects", "Objects that exist on the server and cannot be read."),
-    ("informer_seconds_since_contact", "Seconds since the server last confirmed the cache."),
-    ("informer_handler_backlog", "The longest queue of changes that wait for a handler."),
-    ("informer_synced", "1 once the first list is in the store."),
-    ("informer_live", "1 while the informer follows its server."),
-    ("informer_installed", "0 while an optional kind is not installed."),
-)
+# Each gauge's help text, and the function that reads its value from an informer and a snapshot of its health.
+_GAUGES: Mapping[str, tuple[str, Callable[[Observed, Health], float]]] = {
+    "informer_objects": ("The number of objects in the cache.", lambda informer, _: informer.size),
+    "informer_quarantined_objects": (
+        "The number of objects that are kept out of the cache because they are invalid.",
+        lambda _, health: health.quarantined,
+    ),
+    "informer_seconds_since_contact": (
+        "The number of seconds since the API server last confirmed that the cache is up to date.",
+        lambda _, health: health.seconds_since_contact,
+    ),
+    "informer_handler_backlog": (
+        "The number of changes that are queued for the slowest event handler.",
+        lambda informer, _: informer.backlog,
+    ),
+    "informer_synced": (
+        "1 once the first LIST has been loaded into the cache, and 0 before.",
+        lambda _, health: float(health.synced),
+    ),
+    "informer_live": (
+        "1 while the informer's health is live, which means that it has synced and is watching without errors, and otherwise 0.",
+        lambda _, health: float(health.state == "live"),
+    ),
+    "informer_installed": (
+        "0 while the CRD of an optional informer is not installed, and otherwise 1.",
+        lambda _, health: float(health.installed),
+    ),
+}
 # Each counter's help text, and the labels that it has in addition to `resource` and `informer`.
 _COUNTERS: Mapping[str, tuple[str, tuple[str, ...]]] = {
-    "informer_requests": ("Finished LIST and WATCH requests.", ("verb", "outcome")),
-    "informer_events": ("Changes that reached the store.", ("type",)),
-    "informer_decode_failures": ("Objects seen that could not be read, each time.", ()),
-    "informer_merged_changes": ("Changes that a handler was spared, since it was more than max_backlog behind.", ()),
+    "informer_requests": ("Completed LIST and WATCH requests.", ("verb", "outcome")),
+    "informer_events": ("Changes that were applied to the cache.", ("type",)),
+    "informer_decode_failures": ("How often an invalid object was received, including repeats of the same object.", ()),
+    "informer_merged_changes": (
+        "Changes that were merged with others because a handler was more than max_backlog changes behind.",
+        (),
+    ),
 }
 
 
@@ -123,7 +145,7 @@ class _Collector:
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily  # noqa: PLC0415 - see the module's docstring
 
         own = ("resource", "informer")
-        gauges = [GaugeMetricFamily(name, text, labels=own) for name, text in _GAUGES]
+        gauges = [GaugeMetricFamily(name, text, labels=own) for name, (text, _) in _GAUGES.items()]
         return gauges + [
             CounterMetricFamily(name, text, labels=own + labels) for name, (text, labels) in _COUNTERS.items()
         ]
@@ -140,17 +162,8 @@ class _Collector:
             if informer is None:
                 continue
             health = informer.health
-            row = (
-                informer.size,
-                health.quarantined,
-                health.seconds_since_contact,
-                informer.backlog,
-                float(health.synced),
-                float(health.state == "live"),
-                float(health.installed),
-            )
-            for (name, _), value in zip(_GAUGES, row, strict=True):
-                families[name].add_metric(recorder.labels, value)
+            for name, (_, read) in _GAUGES.items():
+                families[name].add_metric(recorder.labels, read(informer, health))
             for (name, labels), count in recorder.counts.copy().items():
                 families[name].add_metric(recorder.labels + labels, count)
         yield from families.values()

@@ -82,7 +82,14 @@ def test_the_page() -> None:
     expected = {name: (kind, labels - COMMON - CONTROLLERS) for name, (kind, _, labels) in FAMILIES.items()}
     described = {name: row[:2] for name, row in rows((DOCS / "metrics.md").read_text()).items() if row[2]}
     assert described == expected
-    assert len(expected) == 27
+
+
+@pytest.mark.parametrize("name", FAMILIES)
+def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
+    """When a metric is scraped, it should have its description from metrics.md as its HELP text, without the markup."""
+    _, _, description = rows((DOCS / "metrics.md").read_text())[name]
+    _, help_text, _ = FAMILIES[name]
+    assert help_text == re.sub(r"\[(.*?)\]\(.*?\)", r"\1", description).replace("`", "")
 
 
 def test_labels_of_informers() -> None:
