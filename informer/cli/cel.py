@@ -22,6 +22,12 @@ _LETTER = r"[A-Za-z0-9+/][\r\n]*"
 _BASE64 = rf"r'^[\r\n]*(({_LETTER}){{4}})*(({_LETTER}){{2}}(=[\r\n]*){{2}}|({_LETTER}){{3}}=[\r\n]*)?$'"
 # The checks that only test a JSON type, and the CEL types that each accepts.
 _TYPES = {"string": ["string"], "number": ["int", "double"], "boolean": ["bool"], "array": ["list"], "object": ["map"]}
+# Each function that a rule may call, and the first minor version of Kubernetes that offers it to the rules of a CRD.
+_FIRST_MINOR_VERSION = 25
+FUNCTIONS = {
+    **dict.fromkeys(("all", "duration", "dyn", "has", "matches", "timestamp", "type"), _FIRST_MINOR_VERSION),
+    "isQuantity": 29,
+}
 # A CRD's validation rules receive fields with these formats as parsed values instead of strings.
 _NO_STRINGS = {"byte", "date", "date-time", "duration"}
 _IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -87,7 +93,8 @@ def expression(
 
 def needed_version(rules: Iterable[str]) -> str:
     """Return the oldest Kubernetes version that accepts all of these rules in a CRD."""
-    return "1.29" if any("isQuantity(" in rule for rule in rules) else "1.25"
+    minors = [minor for rule in rules for function, minor in FUNCTIONS.items() if f"{function}(" in rule]
+    return f"1.{max(minors, default=_FIRST_MINOR_VERSION)}"
 
 
 def descend(

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Literal
 
-from attrs import field, frozen
+from attrs import field, fields_dict, frozen
 
 from informer.cache.backoff import MAX_BACKOFF_SECONDS
 from informer.core.functions import require_takes
@@ -98,11 +98,11 @@ class InformerOptions:
     if not TYPE_CHECKING:  # Otherwise a type checker would accept any attribute name.
 
         def __getattr__(self, name: str) -> object:
-            """Return the default `max_backoff` for options that were pickled before that field existed.
+            """Return the default of a field that did not exist yet when these options were pickled.
 
             `__setstate__` would not cover subclasses, because attrs generates that method anew for each of them.
             """
-            if name == "max_backoff":
-                return MAX_BACKOFF_SECONDS
+            if option := fields_dict(InformerOptions).get(name):
+                return option.default
             inherited = getattr(super(), "__getattr__", None)  # A subclass may have a mixin with this method.
             return object.__getattribute__(self, name) if inherited is None else inherited(name)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
 
 from informer import Resource
+from informer.checks.by_name import KINDS
 from informer.cli import cel, rules
 from informer.cli.checks import parse_check
 from informer.cli.errors import CommandError
@@ -190,6 +192,14 @@ def test_needed_version(check: str, version: str) -> None:
     asked = [parse_check("duration:spec.a"), parse_check(check)]
     text = rules.text(asked, RESOURCE, crd({"a": TEXT, "many": {"type": "array", "items": TEXT}}))
     assert f"They need Kubernetes {version} or newer" in text
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_every_check_has_a_rule_with_a_known_minimum_version(kind: str) -> None:
+    """When a kind of check is translated to CEL, it should call only functions whose Kubernetes version is recorded."""
+    called = set(re.findall(r"(\w+)\(", cel.expression("object", None, ["spec", None, "size"], kind)))
+    assert called
+    assert called <= cel.FUNCTIONS.keys(), "add the new function to FUNCTIONS in informer/cli/cel.py"
 
 
 def test_notes_stay_comments() -> None:

@@ -1,0 +1,16 @@
+"""Rules that hold for every field of `InformerOptions`."""
+
+import pytest
+from attrs import fields_dict
+
+from informer import InformerOptions
+
+
+@pytest.mark.parametrize("name", fields_dict(InformerOptions))
+def test_option_missing_from_a_pickle_has_its_default(name):
+    """When options were pickled by a release that lacked a field, it should load them with that field's default."""
+    state = InformerOptions().__getstate__()
+    del state[name]
+    loaded = InformerOptions.__new__(InformerOptions)
+    loaded.__setstate__(state)
+    assert loaded == InformerOptions()
