@@ -17,6 +17,12 @@ SOURCE = "\n".join(
     file.read_text() for package in ("informer", "eviction") for file in sorted((ROOT / package).rglob("*.py"))
 )
 ROWS = tables(page("on-call"))
+SYMPTOMS = [
+    "Nothing is reconciled",
+    "An object stays in Terminating",
+    "A drain does not finish",
+    "An object is quarantined",
+]
 # Not literally in a message: HTTP statuses and names of exceptions, which come from elsewhere.
 FOREIGN = {
     "401",
@@ -34,6 +40,7 @@ FOREIGN = {
 
 def quoted() -> list[str]:
     found = [text for row in ROWS["From a log line"] for text in re.findall(r"`([^`]+)`", row[0])]
+    found += [text for symptom in SYMPTOMS for row in ROWS[symptom] for text in re.findall(r"`([^`]+)`", row[0])]
     found += re.findall(r"`(is not synced|in a row)`", page("on-call"))
     return [text for text in dict.fromkeys(found) if text not in FOREIGN]
 
