@@ -30,7 +30,7 @@ _SECONDS = 10.0  # The timeout of each step.
 _NEXT = """\
 In your program, with an attrs class whose spec has `node_drain_timeout: timedelta` (see docs/tutorial.md):
   pools = factory.informer(NODEPOOLS, model=NodePool)
-If any controller in your cluster has stopped on such an object, this names it (read-only):
+If any controller in your cluster has stopped on such an object, this read-only command finds the object:
   kubectl logs deploy/NAME | kube-informer scan --error -"""
 
 
@@ -84,7 +84,7 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
         timeouts = [parse_duration(pool["spec"]["nodeDrainTimeout"]) for pool in listed["items"]]
     except ValueError as error:
         screen.write(f"  ValueError: {error}", "bad")
-        screen.write("  The program gets no NodePools, and the error does not name the bad one.", "bad")
+        screen.write("  The program gets no NodePools, and the error does not name the invalid one.", "bad")
     else:
         screen.fact(f"{len(timeouts)} drain timeouts should not have been readable", happened=False)
 
@@ -92,7 +92,7 @@ async def _typed_client(api: ApiClient, screen: Screen) -> None:
 async def _informer(server: FakeApiServer, api: ApiClient, screen: Screen) -> None:
     deleted: list[str] = []
     async with InformerFactory(api) as factory:
-        await screen.scene("kube-informer reads each object into the program's class on its own")
+        await screen.scene("kube-informer decodes each object separately")
         pools = factory.informer(NODEPOOLS, model=NodePool)
         pools.add_handler(on_delete=lambda pool: deleted.append(pool.metadata.name))
         await factory.wait_for_sync(timeout=_SECONDS)

@@ -11,15 +11,22 @@ from typing import Final
 from informer.checks.formats import parse_duration
 from informer.core.selectors import compile_label_selector
 
-DESCRIPTION: Final = """Cordon nodes, evict their pods, and end when those are gone.
-A drained node may still have a volume attached, a pod that came back, or one whose end
-is not confirmed; a warning names them. Use --strict before you switch a machine off.
-This is the only command that changes a cluster. To use a node again, run kubectl uncordon."""
+DESCRIPTION: Final = """Cordon nodes, evict their pods, and wait until those pods are gone. This is the
+only command that changes a cluster. To use a node again, run kubectl uncordon.
+
+A node can count as drained while it still has an attached volume, a replacement
+pod that tolerates the cordon, or a pod whose termination is not confirmed. The
+command then prints a warning. If you will power the machine off, pass --strict."""
 EPILOG: Final = """examples:
   %(prog)s node-1 node-2 --ignore-daemonsets --timeout=10m
   %(prog)s -l pool=old --ignore-daemonsets --dry-run=server
 
-exit codes: 0 drained, 1 not drained, 2 could not begin, 130 interrupted, 143 terminated"""
+exit codes:
+  0    every node was drained, or passed the dry run
+  1    a node was not drained, failed the dry run, or does not exist
+  2    the arguments or the kubeconfig are invalid, or -l could not list the nodes
+  130  interrupted by Ctrl-C
+  143  stopped by SIGTERM"""
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "True", "TRUE", "t", "T", "1"), True),
@@ -39,46 +46,91 @@ _LEVEL: Final = re.compile(r"(?:-v=?|--v=)(\d+)")
 
 def add_options(drain: argparse.ArgumentParser) -> None:
     """Add the options of the `drain` command to its parser."""
-    drain.add_argument("nodes", nargs="*", metavar="NODE", help="nodes that share a budget are emptied in this order")
-    _add_kubectl_options(drain.add_argument_group("as in kubectl"))
-    _add_other_options(drain.add_argument_group("beyond kubectl"))
+    drain.add_argument(
+        "nodes",
+        nargs="*",
+        metavar="NODE",
+        help="the nodes to drain. If pods on several nodes share a PodDisruptionBudget, the node that is named "
+        "first goes first",
+    )
+    _add_kubectl_options(drain.add_argument_group("options that kubectl drain also has"))
+    _add_other_options(drain.add_argument_group("additional options"))
 
 
 def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
-    add("-l", "--selector", metavar="LABELS", help="drain the nodes with these labels")
-    add("--timeout", type=_duration, default=0, metavar="TIME", help="for all nodes, such as 10m (default: no limit)")
-    _switch(group, "--force", "also evict pods without a controller; nothing creates them again")
-    _switch(group, "--delete-emptydir-data", "also evict pods with an emptyDir volume; its data is lost")
+    add(
+        "-l",
+        "--selector",
+        metavar="LABELS",
+        help="drain the nodes that match this label selector, instead of naming them",
+    )
+    add(
+        "--timeout",
+        type=_duration,
+        default=0,
+        metavar="TIME",
+        help="how long the whole command may take before it gives up, such as 10m (default: no limit)",
+    )
+    _switch(group, "--force", "also evict pods that no controller manages, and that will therefore not be recreated")
+    _switch(group, "--delete-emptydir-data", "also evict pods with an emptyDir volume, whose data is then lost")
     _switch(group, "--delete-local-data", argparse.SUPPRESS, dest="delete_emptydir_data")  # kubectl's former name
-    _switch(group, "--ignore-daemonsets", "go on although the node has pods of DaemonSets; they stay")
-    add("--pod-selector", type=_selector, default="", metavar="LABELS", help="evict only these pods")
+    _switch(group, "--ignore-daemonsets", "drain a node even if it has DaemonSet pods, and leave those pods running")
+    add(
+        "--pod-selector",
+        type=_selector,
+        default="",
+        metavar="LABELS",
+        help="evict only the pods that match this label selector",
+    )
     add(
         "--grace-period",
         type=int,
         default=-1,
         metavar="N",
-        help="seconds for each pod to end; negative for its own, and 0 counts as 1",
+        help="the number of seconds that each pod is given to terminate. 0 is treated as 1. If negative, the pod's"
+        " own terminationGracePeriodSeconds applies (default: -1)",
     )
     add(
         "--skip-wait-for-delete-timeout",
         type=int,
         default=0,
         metavar="N",
-        help="do not wait for a pod whose grace period has been over for N seconds",
+        help="stop waiting for a terminating pod once its deletionTimestamp is N seconds in the past (default: 0, "
+        "which keeps waiting)",
     )
-    _switch(group, "--disable-eviction", "delete the pods, which bypasses their disruption budgets")
+    _switch(
+        group,
+        "--disable-eviction",
+        "delete the pods instead of evicting them, which bypasses their PodDisruptionBudgets",
+    )
     _switch(
         group,
         "--dry-run",
-        "change nothing, and say what would happen; with =server, fail if a budget is in the way",
+        "change nothing, and print which pods would be evicted or blocked. --dry-run=server also fails if a "
+        "PodDisruptionBudget would block the drain even with all of its pods ready",
         default="",
         values=_DRY_RUNS,
     )
-    add("--kubeconfig", metavar="FILE", help="default: KUBECONFIG, ~/.kube/config, or the pod's account")
-    add("--context", help="of the kubeconfig; default: its current one")
-    add("--request-timeout", type=_seconds, default=0, metavar="TIME", help="for one request, which is then repeated")
-    add("-v", "--verbose", action="store_true", help="also show the library's own log on stderr; so does a level, -v=2")
+    add(
+        "--kubeconfig",
+        metavar="FILE",
+        help="the kubeconfig file (default: $KUBECONFIG, ~/.kube/config, or the pod's service account)",
+    )
+    add("--context", help="the kubeconfig context (default: the current context)")
+    add(
+        "--request-timeout",
+        type=_seconds,
+        default=0,
+        metavar="TIME",
+        help="how long to wait for a single API request before it is retried, such as 30s",
+    )
+    add(
+        "-v",
+        "--verbose",
+        action="store_true",
+        help="print the library's log to stderr. A kubectl log level such as -v=2 has the same effect",
+    )
     # The next three flags are accepted and ignored, because they do not affect the result of kubectl's drain either.
     add("-n", "--namespace", help=argparse.SUPPRESS)
     add("--chunk-size", type=int, help=argparse.SUPPRESS)
@@ -87,14 +139,58 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
 
 def _add_other_options(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
-    _switch(group, "--strict", "fail if a volume stays attached, a pod has come back, or its end is not confirmed")
-    add("--parallel", type=_count, default=0, metavar="N", help="nodes at a time (default: all)")
-    _switch(group, "--keep-one-ready", "let an app's last ready pod wait for a replacement (default)", default=True)
-    _switch(group, "--critical-last", "evict pods of the system's priority classes last (default)", default=True)
-    add("--last", type=_selector, default="", metavar="LABELS", help="evict these pods when the others are gone")
-    _switch(group, "--wait-for-volumes", "wait until volumes are detached (default)", default=True)
-    add("--volume-timeout", type=_duration, default=120, metavar="TIME", help="for that; 0 for no limit (default: 2m)")
-    add("-o", "--output", choices=("text", "json"), default="text")
+    _switch(
+        group,
+        "--strict",
+        "fail instead of warning if a volume stays attached, a replacement pod is running on the node, or a "
+        "pod's termination is not confirmed",
+    )
+    add(
+        "--parallel",
+        type=_count,
+        default=0,
+        metavar="N",
+        help="the maximum number of nodes to drain at the same time (default: all)",
+    )
+    _switch(
+        group,
+        "--keep-one-ready",
+        "delay the eviction of a workload's last ready pod while a replacement for an evicted replica is starting",
+        default=True,
+    )
+    _switch(
+        group,
+        "--critical-last",
+        "evict system-cluster-critical and system-node-critical pods after the node's ordinary pods are gone",
+        default=True,
+    )
+    add(
+        "--last",
+        type=_selector,
+        default="",
+        metavar="LABELS",
+        help="evict the pods that match this label selector after the node's ordinary pods are gone",
+    )
+    _switch(
+        group,
+        "--wait-for-volumes",
+        "after the pods are gone, wait until their volumes are detached from the node",
+        default=True,
+    )
+    add(
+        "--volume-timeout",
+        type=_duration,
+        default=120,
+        metavar="TIME",
+        help="how long to wait for a node's volumes to be detached, or 0 for no limit (default: 2m)",
+    )
+    add(
+        "-o",
+        "--output",
+        choices=("text", "json"),
+        default="text",
+        help="the output format. With json, the result goes to stdout and the progress to stderr (default: text)",
+    )
 
 
 def _switch(
@@ -111,7 +207,7 @@ def _switch(
     That is how kubectl parses it. An optional value in argparse would consume the node name in `--force node-1`, so
     each `--flag=value` spelling is registered as a hidden flag of its own.
     """
-    text += "; =false turns it off" if default else ""
+    text += f" (on by default; turn it off with {flag}=false)" if default else ""
     name = group.add_argument(
         flag, dest=dest, action="store_const", const=values["true"], default=default, help=text
     ).dest

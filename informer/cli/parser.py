@@ -25,8 +25,15 @@ _COMMANDS = """commands:
 
 Only drain changes a cluster. For a command's options, run
   %(prog)s COMMAND --help"""
-_CODES = "exit codes:\n  0 clean, 1 bad objects found, 2 could not look at the cluster, 130 interrupted"
-_WATCH_CODES = "exit codes:\n  0 --seconds elapsed, 2 could not look at the cluster, 130 interrupted"
+_CODES = """exit codes:
+  0    no invalid object was found
+  1    invalid objects were found
+  2    the scan could not run, or the search for --error was incomplete
+  130  interrupted by Ctrl-C"""
+_WATCH_CODES = """exit codes:
+  0    the time given with --seconds has elapsed
+  2    the resource could not be listed or watched
+  130  interrupted by Ctrl-C"""
 _SCAN = """examples:
   kubectl logs deploy/karpenter | %(prog)s --error -
   %(prog)s nodepools -A --check duration:spec.nodeDrainTimeout
@@ -86,7 +93,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
     scan.add_argument(
         "--model",
         metavar="MODULE:CLASS",
-        help="import this model class and validate the objects against it, as model= does",
+        help="import this Python class, and report the objects that cannot be decoded into it",
     )
     scan.add_argument(
         "-o",
@@ -160,17 +167,24 @@ def _target(command: argparse.ArgumentParser, resource: str | None = None) -> No
         "--crd-file", metavar="FILE", help="validate against the CRD in FILE, for example before an upgrade"
     )
     scope = command.add_mutually_exclusive_group()
-    scope.add_argument("-A", "--all-namespaces", action="store_true", help="use all namespaces")
+    scope.add_argument("-A", "--all-namespaces", action="store_true", help="read the objects of all namespaces")
     # Abbreviations of --all-namespaces, which --allow would make ambiguous.
     scope.add_argument("--a", "--al", "--all", dest="all_namespaces", action="store_true", help=argparse.SUPPRESS)
     scope.add_argument(
-        "-n", "--namespace", metavar="NS", help="the namespace (default: that of the kubeconfig context)"
+        "-n", "--namespace", metavar="NS", help="the namespace to read (default: that of the kubeconfig context)"
     )
     command.add_argument(
-        "-l", "--selector", default="", metavar="LABELS", help="a label selector, such as app=web,tier!=cache"
+        "-l",
+        "--selector",
+        default="",
+        metavar="LABELS",
+        help="read only the objects that match this label selector, such as app=web,tier!=cache",
     )
     command.add_argument(
-        "--field-selector", default="", metavar="FIELDS", help="a field selector, such as metadata.name=a"
+        "--field-selector",
+        default="",
+        metavar="FIELDS",
+        help="read only the objects that match this field selector, such as metadata.name=a",
     )
     command.add_argument(
         "--kubeconfig",

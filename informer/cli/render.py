@@ -99,10 +99,11 @@ def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
     a valid quantity, which means 0.01.
     """
     names = list(dict.fromkeys(name for entry in bad for name in fix_commands.variables(entry)))
-    values = " ".join(f"{name}=...;" for name in names[:3])
+    assignments = "; ".join(f"{name}=..." for name in names[:3])
     # Without `unset`, the next command would silently reuse the value.
     again = f", with `unset {' '.join(names)}` before the next one" if several else ""
-    return f"To fix them, put the right value in front, as in {values} and run{again}:"
+    # As a prefix of the command, an assignment would take effect only after the shell has expanded the arguments.
+    return f"To fix an object, run `{assignments}` with the correct value on a line of its own. Then run its command{again}:"
 
 
 def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style) -> Iterable[str]:
@@ -121,13 +122,13 @@ def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Sty
 
 def summary(report: ScanReport, resource: Resource, where: str, by: str = "") -> str:
     """Return the result of a scan in one sentence."""
-    found = f"{len(report.bad):,} of {count(report.checked, 'object')} of {resource} in {where} cannot be read as asked"
-    if not report.bad:
-        found = (
-            f"{count(report.checked, 'object')} of {resource} in {where}, none of them bad{f' by {by}' if by else ''}"
-        )
+    scanned = f"{count(report.checked, 'object')} of {resource} in {where}"
+    if report.bad:
+        found = f"{len(report.bad):,} of {scanned} {'is' if len(report.bad) == 1 else 'are'} invalid"
+    else:
+        found = f"scanned {scanned}, and none is invalid" + (f" (validated with {by})" if by else "")
     if report.unidentifiable:
-        found += f"; {count(report.unidentifiable, 'item')} without a usable key besides"
+        found += f"; {count(report.unidentifiable, 'item')} could not be checked for lack of a valid name"
     return found
 
 

@@ -117,7 +117,7 @@ def text(asked: Iterable[CheckOption], resource: Resource, crd: Mapping[str, Any
         command = shlex.join(["kubectl", "patch", "crd", name, "--type=json", "-p", json.dumps(rules.patch)])
         comments += [
             f"If you own the CRD, add rules to its schema. They need Kubernetes {rules.needs['crd']} or newer.",
-            "Before 1.30 they refuse every change of an object that is already bad, so fix those first. Run:",
+            "Before 1.30 they reject every update of an object that is already invalid, so fix such objects first. Run:",
             f"   {command}",
             "or merge this fragment into the source of the CRD:",
             *(f"   {line}" for line in render.as_yaml({"spec": rules.crd["spec"]}).splitlines()),

@@ -103,21 +103,25 @@ def _checked_by(options: argparse.Namespace) -> str:
 def _notes(report: ScanReport, unseen: UnseenPaths, scope: ScanScope, *, checked: bool) -> Sequence[str]:
     notes = []
     if not checked:
-        notes.append("nothing was asked of the objects but that they are JSON; add --check KIND:FIELD or --crd-schema")
+        notes.append("the objects were only checked for being valid JSON; add --check KIND:FIELD or --crd-schema")
     elif report.checked:
         notes += [f"no object has a field {path}; if that is a surprise, check its spelling" for path in unseen.paths()]
     unjudged = scope.by_schema.unjudged if scope.by_schema else ()
     unjudged = [one for one in unjudged if one.startswith(f"{scope.resource.version}: ")]
     if unjudged:
         shown = "; ".join(unjudged[:3]) + f"; and {len(unjudged) - 3} more" * (len(unjudged) > 3)
-        notes.append(f"{len(unjudged)} parts of the schema were not checked: {shown}")
+        notes.append(f"{render.count(len(unjudged), 'part')} of the schema could not be checked: {shown}")
     if scope.by_schema and report.checked and not report.bad:
         places = [
             path_text(path) or "the object" for path in open_places(version_schema(scope.crd, scope.resource.version))
         ]
         shown = one_line(", ".join(places[:3])) + f" and {len(places) - 3:,} more" * (len(places) > 3)
         notes.append(
-            (f"the schema takes any string, or anything, at {shown}, so these were not judged; " if places else "")
-            + "a program may refuse more than the schema does: give its error with --error, or a stricter CRD with --crd-file"
+            (
+                f"the schema accepts any string or any value at {shown}, so these fields were not validated; "
+                if places
+                else ""
+            )
+            + "a controller may reject values that the schema accepts, so pass its error with --error, or a stricter CRD with --crd-file"
         )
     return notes

@@ -66,7 +66,7 @@ async def test_a_missed_key(cli: Cli) -> None:
     """When a model misses a key by its spelling, the scan should say so, though nothing is bad."""
     found = await cli("scan", "nodepools", "-A", "--model", "my_pools:Snake")
     assert found.code == 0
-    assert found.out.endswith("none of them bad by the model my_pools:Snake\n")
+    assert found.out.endswith("none is invalid (validated with the model my_pools:Snake)\n")
     assert "note: Spec.node_drain_timeout reads the key 'node_drain_timeout', but an object has 'nodeD" in found.err
 
 

@@ -31,7 +31,7 @@ async def test_clean(server: FakeApiServer, cli: Cli) -> None:
     found = await cli("scan", "nodepools", "-A", *CHECK)
     assert found.code == 0
     assert found.out == (
-        "2 objects of nodepools.v1beta1.hypershift.openshift.io in the whole cluster, none of them bad by 1 check\n"
+        "scanned 2 objects of nodepools.v1beta1.hypershift.openshift.io in the whole cluster, and none is invalid (validated with 1 check)\n"
     )
     assert found.err == f"looking at the whole cluster of {server.url} (context fake)\n"
 
@@ -52,9 +52,7 @@ async def test_bad(server: FakeApiServer, cli: Cli) -> None:
     commands = [shlex.split(line) for line in lines if line.startswith("  kubectl ")]
     assert [words[3] for words in commands] == ["bad", "dying"]
     assert "  clusters/dying is terminating, and its finalizers wait (a/b)" in lines
-    assert lines[-1] == (
-        "2 of 3 objects of nodepools.v1beta1.hypershift.openshift.io in the whole cluster cannot be read as asked"
-    )
+    assert lines[-1] == ("2 of 3 objects of nodepools.v1beta1.hypershift.openshift.io in the whole cluster are invalid")
     assert "\x1b" not in found.out
 
 
@@ -116,7 +114,7 @@ async def test_scope(server: FakeApiServer, cli: Cli, options: tuple[str, ...], 
     assert sorted(bad["name"] for bad in json.loads(found.out)["bad"]) == names
 
 
-UNNAMED = "namespace default has none, and no namespace was named; -A looks into all of them"
+UNNAMED = "namespace default has no such objects; pass -n for another namespace, or -A for all of them"
 MISSING = "(context fake) has no namespace"
 
 
@@ -125,11 +123,15 @@ MISSING = "(context fake) has no namespace"
     [
         ((), "default", UNNAMED),
         ((), None, UNNAMED),
-        ((), "", f"{MISSING} default; it is the context's; name another with -n, or -A for all of them"),
+        (
+            (),
+            "",
+            f"{MISSING} default; it comes from the kubeconfig context; name another with -n, or -A for all of them",
+        ),
         (("-n", "default"), "default", ""),
         (("-n", "nonesuch"), "default", f"{MISSING} nonesuch; check its spelling"),
-        (("-n", "nonesuch"), "forbidden", "namespace nonesuch has none; is the namespace spelled right?"),
-        (("-n", "nonesuch"), None, "namespace nonesuch has none; is the namespace spelled right?"),
+        (("-n", "nonesuch"), "forbidden", "namespace nonesuch has no such objects; is the namespace spelled right?"),
+        (("-n", "nonesuch"), None, "namespace nonesuch has no such objects; is the namespace spelled right?"),
         (("-A",), "default", ""),
     ],
     ids=str,
@@ -173,8 +175,8 @@ async def test_unreadable_and_unidentifiable(server: FakeApiServer, cli: Cli) ->
     assert found.code == 1
     assert "invalid UTF-8" in found.out
     assert "no fix command for 1 of 1 problems" in found.out
-    assert "1 item without a usable key besides" in found.out
-    assert "nothing was asked of the objects but that they are JSON" in found.err
+    assert "1 item could not be checked for lack of a valid name" in found.out
+    assert "the objects were only checked for being valid JSON" in found.err
 
 
 async def test_only_unidentifiable(server: FakeApiServer, cli: Cli) -> None:
@@ -182,7 +184,7 @@ async def test_only_unidentifiable(server: FakeApiServer, cli: Cli) -> None:
     server.put_raw(PODS, "b", b'{"metadata":null}')
     found = await cli("scan", "pods", "-A")
     assert found.code == 1
-    assert "none of them bad; 1 item without a usable key besides" in found.out
+    assert "none is invalid; 1 item could not be checked for lack of a valid name" in found.out
 
 
 async def test_secret_values_stay_secret(server: FakeApiServer, cli: Cli) -> None:
@@ -228,7 +230,7 @@ async def test_schema_of_the_cluster(server: FakeApiServer, cli: Cli) -> None:
     assert found.code == 1
     (bad,) = json.loads(found.out)["bad"]
     assert [problem["field"] for problem in bad["problems"]] == ["spec.nodeDrainTimeout", "spec.replicas"]
-    assert found.err.startswith("note: 1 parts of the schema were not checked: v1beta1: spec.replicas: 1 CEL rule")
+    assert found.err.startswith("note: 1 part of the schema could not be checked: v1beta1: spec.replicas: 1 CEL rule")
 
 
 async def test_one_value_for_each_command(server: FakeApiServer, cli: Cli) -> None:
@@ -244,11 +246,11 @@ async def test_one_value_for_each_command(server: FakeApiServer, cli: Cli) -> No
     ("arguments", "by"),
     [
         ((), ""),
-        (CHECK, " by 1 check"),
-        ((*CHECK, *CHECK), " by 2 checks"),
-        (("--crd-schema",), " by the schema of the CRD"),
-        ((*CHECK, "--crd-schema"), " by 1 check and the schema of the CRD"),
-        (("--crd-file", "crd.yaml"), " by the schema in crd.yaml"),
+        (CHECK, " (validated with 1 check)"),
+        ((*CHECK, *CHECK), " (validated with 2 checks)"),
+        (("--crd-schema",), " (validated with the schema of the CRD)"),
+        ((*CHECK, "--crd-schema"), " (validated with 1 check and the schema of the CRD)"),
+        (("--crd-file", "crd.yaml"), " (validated with the schema in crd.yaml)"),
     ],
     ids=str,
 )
@@ -266,7 +268,7 @@ async def test_by_what(
     monkeypatch.chdir(tmp_path)
     (tmp_path / "crd.yaml").write_text(yaml.safe_dump(CRD))
     found = await cli("scan", "nodepools", "-A", *arguments)
-    assert (found.code, found.out.rpartition(", ")[2]) == (0, f"none of them bad{by}\n")
+    assert (found.code, found.out.rpartition(", ")[2]) == (0, f"and none is invalid{by}\n")
 
 
 @pytest.mark.parametrize("command", ["scan", "watch"])
@@ -471,7 +473,7 @@ async def test_what_a_schema_leaves_open(server: FakeApiServer, cli: Cli) -> Non
     server.create(NODEPOOLS, pool("bad", "1"))
     found = await cli("scan", "nodepools", "-A", "--crd-schema")
     assert found.code == 0
-    assert "at spec.nodeDrainTimeout, so these were not judged" in found.err
+    assert "at spec.nodeDrainTimeout, so these fields were not validated" in found.err
     assert "with --error, or a stricter CRD with --crd-file" in found.err
 
 
@@ -479,7 +481,7 @@ async def test_the_headline_names_the_variables_and_no_value(server: FakeApiServ
     """When a size is bad, the line above the commands should suggest no value, and name the variables that they have."""
     server.create(NODEPOOLS, pool("bad") | {"spec": {"sizes": ["10GB", "1TB"]}})
     found = await cli("scan", "nodepools", "-A", "--check", "quantity:spec.sizes[*]")
-    assert "in front, as in VALUE1=...; VALUE2=...; and run:" in found.out
+    assert "run `VALUE1=...; VALUE2=...` with the correct value on a line of its own." in found.out
     assert "10Gi for bytes" in found.out
 
 

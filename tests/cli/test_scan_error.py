@@ -269,7 +269,7 @@ async def test_possible(server: FakeApiServer, cli: Cli, line: str, specs: list[
     assert found.json["possible"][0]["commands"] == []
     printed = (await cli("scan", "--error", line)).out
     assert ("kubectl patch" in printed, "To decide:\n  " in printed) == (False, True)
-    assert printed.endswith(": none shown to be bad, 1 possible\n")
+    assert printed.endswith(": none confirmed as invalid, 1 possible\n")
 
 
 async def test_a_trail_that_ends_at_spec(server: FakeApiServer, cli: Cli) -> None:
@@ -317,7 +317,7 @@ async def test_a_log_on_standard_input(server: FakeApiServer, cli: Cli, monkeypa
         'understood: kind: NodePool; fault: a string that is not a duration; value: "1w" (not given: trail)',
         "understood: kind: Shop; fault: a value that is not a quantity (not given: value, trail)",
     ]
-    assert found.out.endswith("searched 2 objects of 2 resources in the whole cluster: 2 bad\n")
+    assert found.out.endswith("searched 2 objects of 2 resources in the whole cluster: 2 invalid\n")
     assert "note: skipped 2 lines of more than 1 MB" in found.err
     assert (await cli("scan", "--error", LIST + WEEK, "-n", "clusters")).code == 0
 
