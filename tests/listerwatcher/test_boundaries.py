@@ -1,0 +1,39 @@
+"""Derived timeouts, and the details of the messages about a faulty source."""
+
+import pytest
+
+from informer import ApiError, ListOptions, Page
+from informer.listerwatcher import paging, storage_errors, timeouts
+from tests.degraded.support import WIDGETS, Scripted
+from tests.listerwatcher.test_list_watch import scripted
+
+
+def test_silence_limit_grows_with_the_number_of_watches():
+    """When a client has 100 other watches, it should allow 20 s more of silence, for five reconnections a second."""
+    assert timeouts.watch_silence(100) - timeouts.watch_silence(0) == 20
+
+
+def test_longest_watch_matches_the_threshold_of_the_stale_alert():
+    """When watch_timeout has its default, it should let a watch live for the 630 s that the alerting rules assume."""
+    assert timeouts.longest_watch(timeouts.WATCH) == 630
+
+
+async def test_single_unidentifiable_row_is_logged_without_a_count(caplog):
+    """When a page has one row without a name, it should not mention any further rows."""
+    await scripted(None).list(ListOptions())
+    (message,) = caplog.messages
+    assert "more in this page" not in message
+
+
+@pytest.mark.parametrize(("name", "shown"), [("", str(WIDGETS)), ("shop", "shop")])
+async def test_error_about_repeated_pages_names_the_source(name, shown):
+    """When a continue token repeats, it should name the source by the given name, or else by its resource."""
+    source = Scripted(*[Page([], "1", "token")] * 2)
+    with pytest.raises(ApiError, match=f"list {shown}: "):
+        _ = [page async for page in paging.pages(source, ListOptions(), [].append, name=name)]
+
+
+def test_storage_key_of_a_cluster_scoped_object_has_no_namespace():
+    """When an error names the etcd key of a cluster-scoped object, it should report only the object's name."""
+    error = ApiError('list nodes: unable to transform key "/registry/minions/node-1": no matching key', status=500)
+    assert list(storage_errors.named_objects(error, namespaced=False)) == ["node-1"]
