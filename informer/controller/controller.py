@@ -334,6 +334,7 @@ class Controller(Runner, Generic[M]):
         """
         reader = self.informer.reader
         if reader is None or isinstance(obj, QuarantinedObject):
+            writes.on_call(obj)
             return obj
         try:
             writes.instance = reader.read(obj)
@@ -343,6 +344,7 @@ class Controller(Runner, Generic[M]):
             if not isinstance(obj, ModelledObject):
                 raise
             writes.instance = deepcopy(obj.instance)
+        writes.on_call(obj)
         return writes.instance
 
     def _find(self, key: str) -> KubeObject | QuarantinedObject | None:

@@ -5,7 +5,7 @@ own way (`60s` becomes `1m0s`). Sending the instance as it is would write all of
 therefore makes a three-way comparison at every position:
 
 - `written` is the JSON of what the caller passed.
-- `stored` is what the server has.
+- `stored` is what the server had when the caller read the object, plus the caller's own writes.
 - `read` is `stored` after a round trip through the model, so it has the same losses as `written`.
 
 From that it follows:
@@ -21,11 +21,11 @@ From that it follows:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
-from attrs import frozen
+from attrs import Factory, frozen
 
 from informer.codec.json_equality import same_json
 from informer.core.problems import Path
@@ -72,11 +72,15 @@ class WriteBack:
         was_read: The body's metadata was read from the object, so an empty value in it was emptied on purpose.
         guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
         warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
+        uncertain: The fields that a failed write may have changed. They are sent even if they look unchanged.
+        passed_on: Filled by `body` with the stored value of each unchanged field that `WriteMode.MERGE` sends.
     """
 
     was_read: bool
     guess: Callable[[EncodedInstance, str, Path], str]
     warn_of_lost: Callable[[Path, str], None]
+    uncertain: Collection[Path] = ()
+    passed_on: dict[Path, Any] = Factory(dict)
 
     def body(self, written: dict[str, Any], read: Any, stored: Any, mode: WriteMode) -> dict[str, Any]:
         """Return the body to send, as plain JSON values. `read` is None if no model has read the object."""
@@ -120,7 +124,10 @@ class WriteBack:
             stored_key = _key_in(written, stored, key)
             stored_value = UNKNOWN if at.stored is UNKNOWN else stored.get(stored_key)
 
-            if compare and _is_unchanged(written, read, key):
+            is_unchanged = compare and _is_unchanged(written, read, key)
+            if is_unchanged and mode is not WriteMode.ITEM:
+                is_unchanged = not self._is_uncertain((*at.path, stored_key or key))
+            if is_unchanged:
                 # An unchanged resourceVersion is still sent, because the caller included it as a precondition.
                 if mode is WriteMode.CHANGES and (*at.path, key) != ("metadata", "resourceVersion"):
                     continue
@@ -132,10 +139,16 @@ class WriteBack:
                     continue
 
             sent_key = self._new_key(written, key, at.path) if stored_key is None else stored_key
-            read_value = None if read is None else read.get(key)
+            read_value = None if read is None else read.get(_key_in_read(read, stored, key))
             field = _Position((*at.path, sent_key), value, read_value, stored_value)
+            if is_unchanged and mode is WriteMode.MERGE and stored_value is not UNKNOWN:
+                self.passed_on[field.path] = stored_value
             result[sent_key] = self._value(field, mode, compare=compare)
         return result
+
+    def _is_uncertain(self, path: Path) -> bool:
+        """Return whether a field is uncertain, contains an uncertain field, or is inside one."""
+        return any(path[: len(other)] == other[: len(path)] for other in self.uncertain)
 
     def _new_key(self, written: dict[str, Any], key: str, path: Path) -> str:
         """Return the key for a field that the stored object does not have."""
@@ -279,6 +292,13 @@ def _key_in(encoded: dict[str, Any], stored: Mapping[str, Any], key: str) -> str
     if isinstance(encoded, EncodedInstance):
         return encoded.key_in(stored, key)
     return key if key in stored else None
+
+
+def _key_in_read(read: dict[str, Any], stored: Mapping[str, Any], key: str) -> str:
+    """Return the key under which `read` has a field that the caller's dict spells as the stored object does."""
+    if key in read:
+        return key
+    return next((candidate for candidate in read if _key_in(read, stored, candidate) == key), key)
 
 
 def _undeclared(read: Any, stored: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """Read one object from the API server, for `Context.get`.
 
 1. `_fetch` sends a GET, and decodes the response as an informer would.
-2. The reconcile remembers the object, so that writing an edited model instance keeps the fields that the model lacks.
-3. `_read_model` turns it into an instance of the model.
+2. `_read_model` turns it into an instance of the model.
+3. The reconcile keeps the object as the baseline of that instance, so that a patch sends only the caller's changes.
 """
 
 from __future__ import annotations
@@ -41,7 +41,11 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     # depends on it, and another writer's changes would otherwise look like changes that the caller reverts.
     if not reconcile.is_reconciled(resource, key):
         reconcile.observed.on_read(resource, key, obj)
-    return obj if obj is None or reader is None else _read_model(reader, obj)
+    if obj is None or reader is None:
+        return obj
+    instance = _read_model(reader, obj)
+    reconcile.baselines.add(resource, obj, instance)
+    return instance
 
 
 def _require_name(name: object) -> None:

@@ -10,7 +10,7 @@ PREFIX = "informer.controller.writes."
 LAYERS = [
     ["__init__", "conditions", "events", "managed_fields"],
     ["noop", "send"],
-    ["observed_state", "record"],
+    ["baseline", "observed_state", "record"],
     ["calls"],
     ["reconcile_writer"],
     ["encode", "migration", "ownership"],

@@ -175,6 +175,15 @@ class _JsonPatch(MergePatch):
 
     # ------------------------------------------------------------------ stage 5: record
 
+    def written_fields(self, attempt: Attempt, result: KubeObject | None) -> Mapping[str, Any] | None:
+        """Take the written fields from the result, because the operations may not have been predictable."""
+        if self.subresource == "scale":
+            return super().written_fields(attempt, result)
+        written = self._operations.written
+        before = _reduced(_content(attempt.base), written) if attempt.base else {}
+        after = _reduced(result.to_dict(), written) if result else attempt.body
+        return dict(merge_patch.replacing(before, after))
+
     def _digest_of_effect(self, attempt: Attempt, response: KubeObject) -> int:
         """Tell writes apart by their result too. Removing the first item of a queue again is progress and no fight."""
         return hash((self.digest, targeted_values(response, attempt.body)))

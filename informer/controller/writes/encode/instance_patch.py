@@ -1,0 +1,35 @@
+"""`InstancePatch`: a merge patch that knows which of its fields the caller has not changed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from informer.codec.json_equality import same_json
+from informer.controller.writes.noop.merge_patch import value_at, with_value
+from informer.core.objects import KubeObject
+from informer.core.problems import Path
+
+
+class InstancePatch(dict[str, Any]):
+    """A merge patch that was encoded from model instances.
+
+    A status is sent in full, so that its defaults are written too. Whether one of its unchanged fields would undo
+    another client's change is decided for each attempt, against the state that the attempt has as its precondition.
+
+    Attributes:
+        passed_on: For each field that is sent although the caller has not changed it, the stored value that was read.
+    """
+
+    def __init__(self, fields: Mapping[str, Any], passed_on: Mapping[Path, Any]) -> None:
+        super().__init__(fields)
+        self.passed_on = passed_on
+
+    def without_outdated(self, state: KubeObject) -> dict[str, Any]:
+        """Return the patch without the passed-on fields that have another value in a newer state."""
+        patch: dict[str, Any] = self
+        stored = state.to_dict() if self.passed_on else {}
+        for path, value in self.passed_on.items():
+            if not same_json(value_at(stored, path), value):
+                patch = with_value(patch, path, None)
+        return patch

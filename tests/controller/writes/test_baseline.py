@@ -1,0 +1,323 @@
+"""An instance is compared with the state that the caller read, so a write does not undo another client's change."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from typing import Any
+
+import pytest
+from attrs import evolve
+
+from informer import ApiError, KubeObject, Metadata
+from informer.controller import Condition
+from informer.testing import faults, match
+from tests.controller.managing import managing
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, once, website, writes
+from tests.controller.writes.concurrent_edits import INITIAL, ConcurrentEdits, site_model
+from tests.controller.writes.stepping import before_writes, is_write, touch
+from tests.controller.writes.test_instances import WEB, create, with_containers
+from tests.controller.writes.test_no_write_is_lost import DEPLOYMENTS, holding_events
+from tests.models.reading import REQUIRED, each_library, make
+from tests.models.writing import reconciled, run
+
+Site = site_model("attrs")
+READY = Condition("Ready", True, "Published")
+UNAVAILABLE = faults.status_answer(503, "ServiceUnavailable", "try again")
+
+
+def edit(server, name: str = "a", resource=WEBSITES, **patch: Any) -> None:
+    server.patch(resource, name, patch, namespace="shop")
+
+
+def create_deployment(server, **spec: Any) -> None:
+    server.add_resource(DEPLOYMENTS)
+    server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "shop"}, "spec": spec})
+    create(server, INITIAL)
+
+
+@each_library
+@pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "6"))))
+async def test_generated_reconciles_keep_the_other_clients_edits(server, library, seed):
+    """When writes meet another client's edits and a lagging cache, it should keep the last change of each field."""
+    flowing = holding_events(server)
+    flowing.set()
+    async with server.api_client() as api:
+        edits = ConcurrentEdits(api, WEBSITES, "shop", library, seed, flowing)
+        await edits.play(30)
+    assert edits.successes
+
+
+# ---------------------------------------------------------------------- preconditions
+
+
+@pytest.mark.parametrize("first", ["patch_status", "patch"])
+async def test_exact_conflicts_after_an_own_write(server, first):
+    """When the response to an own write includes a user's new list item, it should still fail an exact patch."""
+
+    async def act(site, context):
+        with server.drop_events():
+            edit(server, spec={"ports": [1, 2]})
+            await (context.patch({"spec": {"size": 2}}) if first == "patch" else context.patch_status({"size": 2}))
+            with pytest.raises(ApiError, match="409"):
+                await context.patch({"spec": {"ports": [*site.spec.ports, 3]}}, exact=True)
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"]["ports"] == [1, 2]
+
+
+async def test_exact_tolerates_a_stamp_on_an_own_write(server):
+    """When an own patch comes back with an annotation, as from a webhook, it should accept a later exact patch."""
+
+    async def act(_, context):
+        before_writes(server, lambda: touch(server, WEBSITES, "a"))
+        await context.patch({"spec": {"size": 2}})
+        await context.patch({"spec": {"size": 3}}, exact=True)
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 3
+
+
+async def test_whole_instance_is_accepted_after_own_status_writes(server):
+    """When only the reconcile's status writes came before, it should accept a patch with the whole instance."""
+
+    async def act(site, context):
+        await context.patch_status({"size": 1})
+        await context.patch_status({}, READY)
+        await context.patch(site)
+        assert len(writes(server)) == 2
+        site.spec.size = 2
+        await context.patch(site)
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"size": 2}
+
+
+@pytest.mark.parametrize("writer", ["another client", "the reconcile"])
+async def test_whole_instance_conflicts_after_a_change_to_the_spec(server, writer):
+    """When the spec is known to have changed, it should reject a patch with the whole instance that was read before."""
+
+    async def act(site, context):
+        if writer == "another client":
+            edit(server, spec={"size": 2})
+        else:
+            await context.patch({"spec": {"size": 2}})
+        await context.patch_status({}, READY)
+        with pytest.raises(ApiError, match="409"):
+            await context.patch(site)
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"]["size"] == 2
+
+
+# ---------------------------------------------------------------------- which state was read
+
+
+@pytest.mark.parametrize("cached", [True, False])
+@pytest.mark.parametrize("which", [0, 1])
+async def test_each_get_has_its_own_baseline(server, cached, which):
+    """When an object is read twice while it is being scaled, it should keep the scale whichever instance is patched."""
+    create_deployment(server, size=3)
+
+    async def act(_, context):
+        reads = []
+        for size in (5, 10):
+            reads.append(await context.get(DEPLOYMENTS, "d", model=Site))
+            edit(server, "d", DEPLOYMENTS, spec={"size": size})
+            await asyncio.sleep(1)
+        for weight in (1, 2):
+            reads[which].spec.weight = weight
+            await context.patch_object(DEPLOYMENTS, "d", {"spec": reads[which].spec})
+
+    await run(server, Site, act, {DEPLOYMENTS: Site} if cached else None)
+    assert server.objects(DEPLOYMENTS)[0]["spec"] == {"size": 10, "weight": 2}
+
+
+async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
+    """When no informer watches an object, it should still keep a condition that was added after the `get`."""
+    create_deployment(server)
+    edit(server, "d", DEPLOYMENTS, status=INITIAL)
+
+    async def act(_, context):
+        status = (await context.get(DEPLOYMENTS, "d", model=Site)).status
+        edit(server, "d", DEPLOYMENTS, status={"conditions": [{"type": "Other"}]})
+        await context.patch_object(DEPLOYMENTS, "d", {"status": evolve(status, size=2)}, subresource="status")
+
+    await run(server, Site, act)
+    assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
+
+
+async def test_scale_can_be_set_back(server):
+    """When a reconcile scales to zero and then patches the spec that it read, it should restore the replicas."""
+    create_deployment(server, replicas=3)
+    model = make("attrs", spec=(make("attrs", replicas=(int, REQUIRED)), REQUIRED))
+
+    async def act(_, context):
+        deployment = await context.get(DEPLOYMENTS, "d", model=model)
+        await context.patch_object(DEPLOYMENTS, "d", {"spec": {"replicas": 0}}, subresource="scale")
+        await context.patch_object(DEPLOYMENTS, "d", {"spec": deployment.spec})
+
+    await once(server, act)
+    assert server.objects(DEPLOYMENTS)[0]["spec"] == {"replicas": 3}
+
+
+async def test_skipped_write_can_be_set_back(server):
+    """When a write is skipped because another client made the same change, it should still count as an own write."""
+
+    async def act(site, context):
+        edit(server, spec={"size": 2, "weight": 2})
+        await asyncio.sleep(1)
+        await context.patch({"spec": {"size": 2}})
+        await context.patch({"spec": site.spec})
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+
+
+async def test_only_fields_removed_by_an_own_apply_are_set_back(server):
+    """When an apply and another client each remove a field, it should restore only the apply's from an instance."""
+
+    async def act(_, context):
+        await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"limit": 5}})
+        site = await context.get(WEBSITES, "a", model=Site)
+        with server.drop_events():
+            edit(server, spec={"ports": None})
+            await context.apply(WEBSITES, {"metadata": {"name": "a"}, "spec": {"size": 1}})
+            await context.patch({"spec": site.spec})
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == {"size": 1, "weight": 1, "limit": 5}
+
+
+async def test_list_items_keep_the_latest_undeclared_fields(server):
+    """When another client is known to have changed an undeclared field of an item, it should send the new value."""
+
+    async def act(site, context):
+        edit(server, spec={"containers": [WEB | {"args": ["--new"]}]})
+        await context.patch_status({}, READY)
+        site.spec.containers[0].image = "web:2"
+        await context.patch({"spec": site.spec})
+
+    found = await reconciled(server, with_containers("attrs", name=(str, REQUIRED))[0], {"containers": [WEB]}, act)
+    assert found["spec"]["containers"] == [WEB | {"image": "web:2", "args": ["--new"]}]
+
+
+@pytest.mark.parametrize("replace", [True, False])
+@pytest.mark.parametrize("stored", [None, {"phase": "New"}])
+async def test_conditions_that_are_passed_on_are_kept(server, replace, stored):
+    """When a status instance has the conditions as they were read, it should keep those that were set since."""
+    status = make("attrs", phase=(str, ""), conditions=(tuple[dict[str, Any], ...], ()))
+
+    async def act(site, context):
+        await context.patch_status({}, READY)
+        await context.patch_status(evolve(site.status or status(), phase="Done"), replace=replace)
+
+    found = (await reconciled(server, make("attrs", status=(status | None, None)), {}, act, stored))["status"]
+    assert (found["phase"], [one["type"] for one in found["conditions"]]) == ("Done", ["Ready"])
+
+
+# ---------------------------------------------------------------------- writes with an unknown outcome
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+async def test_retried_reconcile_sends_the_same_patch(server, name):
+    """When a patch of the reconciled object or of a lister's instance gets a 503, it should retry without defaults."""
+    create(server, {"size": 1})
+    server.create(WEBSITES, website("b"))
+    server.faults.add(match("patch"), UNAVAILABLE)
+
+    async def reconcile(site, context):
+        if site.metadata.name == "a":
+            spec = (site if name == "a" else informer.lister.get("shop/b")).spec
+            await context.patch_object(WEBSITES, name, {"spec": evolve(spec, size=2)})
+
+    async with managing(server.api_client()) as manager:
+        informer = manager.factory.informer(WEBSITES, model=Site)
+        manager.controller(informer, reconcile)
+        await asyncio.sleep(30)
+    sent = [json.loads(one.body)["spec"] for one in server.requests if one.method == "PATCH"]
+    assert sent == [{"size": 2}] * 2
+
+
+async def test_only_the_fields_of_a_failed_write_are_set_back(server):
+    """When a failed patch may have been stored, it should send that patch's fields again, and no other."""
+
+    async def act(site, context):
+        server.faults.add(match("patch"), UNAVAILABLE)
+        with pytest.raises(ApiError, match="503"):
+            await context.patch({"spec": evolve(site.spec, size=2)})
+        edit(server, spec={"size": 2, "weight": 2})
+        await context.patch({"spec": site.spec})
+
+    assert (await reconciled(server, Site, INITIAL, act))["spec"] == INITIAL | {"weight": 2}
+
+
+# ---------------------------------------------------------------------- which model has read it
+
+
+@pytest.mark.parametrize("key", ["allowedCidrs", "allowedCIDRs", "allowed_cidrs", "allowed-cidrs"])
+async def test_items_keep_undeclared_fields_under_any_spelling(server, key):
+    """When a dict spells a list's key as the object does, it should keep the undeclared fields of the items."""
+    spec = make("attrs", allowed_cidrs=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
+
+    async def act(site, context):
+        site.spec.allowed_cidrs[0].image = "web:2"
+        await context.patch({"spec": {key: site.spec.allowed_cidrs}})
+
+    found = await reconciled(server, make("attrs", spec=(spec, REQUIRED)), {key: [WEB]}, act)
+    assert found["spec"] == {key: [WEB | {"image": "web:2"}]}
+
+
+async def test_instance_is_compared_through_its_own_model(server):
+    """When an informer's model shares `Metadata` with the model of a `get`, it should keep undeclared fields."""
+    create_deployment(server, containers=[WEB])
+    spec = make("attrs", containers=(list[make("attrs", name=(str, ""), image=(str, ""))], REQUIRED))
+    large = make("attrs", metadata=(Metadata, REQUIRED), spec=(spec, REQUIRED))
+
+    async def act(_, context):
+        deployment = await context.get(DEPLOYMENTS, "d", model=large)
+        deployment.spec.containers[0].image = "web:2"
+        await context.patch_object(DEPLOYMENTS, "d", deployment)
+
+    await run(server, Site, act, {DEPLOYMENTS: make("attrs", metadata=(Metadata, REQUIRED))})
+    assert server.objects(DEPLOYMENTS)[0]["spec"]["containers"] == [WEB | {"image": "web:2"}]
+
+
+# ---------------------------------------------------------------------- results of `decode`
+
+
+def only_metadata(obj: KubeObject) -> KubeObject:
+    return KubeObject.parse(json.dumps({"metadata": obj["metadata"]}).encode())
+
+
+@pytest.mark.parametrize("name", ["a", "b"])
+@pytest.mark.parametrize("change", ["condition", "removal"])
+async def test_result_of_decode_is_not_the_whole_object(server, name, change):
+    """When `decode` drops the status, it should change the stored status as asked, in a single write."""
+    for one in "ab":
+        server.create(WEBSITES, website(one))
+    edit(server, name, status={"error": "old", "conditions": [{"type": "Other"}]})
+
+    def without_status(obj: KubeObject) -> KubeObject:
+        return KubeObject.parse(json.dumps(obj.to_dict() | {"status": {}}).encode())
+
+    async def reconcile(obj, context):
+        arguments = [{}, READY] if change == "condition" else [{"status": {"error": None}}]
+        if obj.name == "a":
+            await context.patch_object(WEBSITES, name, *arguments, subresource="status")
+
+    async with managing(server.api_client()) as manager:
+        manager.controller(manager.factory.informer(WEBSITES, decode=without_status), reconcile)
+        await asyncio.sleep(5)
+    status = server.get(WEBSITES, name, namespace="shop")["status"]
+    expected = ("old", ["Other", "Ready"]) if change == "condition" else (None, ["Other"])
+    assert (status.get("error"), [one["type"] for one in status["conditions"]]) == expected
+    assert len(writes(server)) == 1
+
+
+async def test_get_or_create_does_not_return_a_result_of_decode(server):
+    """When `decode` drops the data of an existing object, it should return the object with its data."""
+    create(server, {})
+    server.create(CONFIG_MAPS, config_map(namespace="shop"))
+
+    async def act(_, context):
+        await asyncio.sleep(1)
+        return await context.get_or_create(CONFIG_MAPS, config_map())
+
+    found = await once(server, act, lambda manager, _: manager.factory.informer(CONFIG_MAPS, decode=only_metadata))
+    assert (found.get("data"), [*filter(is_write, server.requests)]) == ({"a": "b"}, [])
