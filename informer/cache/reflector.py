@@ -24,6 +24,7 @@ from typing import Generic, Literal, Protocol, TypeVar
 from attrs import evolve
 
 from informer.cache.backoff import LIMITER_PERIOD_SECONDS, MAX_BACKOFF_SECONDS, Limiter, RetryDelays
+from informer.cache.failure_log import FailureLog
 from informer.cache.idle_timeout import Cutoff, IdleTimeout
 from informer.cache.reflector_state import (
     LIST_ATTEMPTS,
@@ -31,14 +32,12 @@ from informer.cache.reflector_state import (
     UNCONFIRMED_SECONDS,
     Phase,
     ReflectorState,
-    StreamingLists,
     WatchRecord,
 )
 from informer.cache.slow_calls import SlowCallWarning
+from informer.cache.streaming_lists import StreamingLists
 from informer.core._aio import TimeSlice
 from informer.core.errors import ApiError, InformerError
-from informer.core.problems import excerpt
-from informer.core.resource import Resource
 from informer.core.timers import EARLY
 from informer.core.versions import is_older
 from informer.health.metrics import Recorder
@@ -55,7 +54,6 @@ from informer.listerwatcher.protocol import (
     WatchOptions,
     Withheld,
 )
-from informer.listerwatcher.storage_errors import is_storage_error
 
 _log = logging.getLogger("informer.reflector")
 
@@ -185,7 +183,7 @@ class Reflector(Generic[T]):
         self._phase = Phase.LIST
         self._failed_phase: Phase | None = None
         self._watch_has_failed = False  # whether a watch has failed since the last healthy watch
-        self._logged_causes: list[tuple[object, ...]] = []
+        self._failure_log = FailureLog(self._state.name, source.resource)
         # The state of requested and periodic relists: when the next one is due, the callers that wait for it, and the
         # open watch that must be interrupted for it.
         self._relist_at = math.inf
@@ -321,32 +319,8 @@ class Reflector(Generic[T]):
         self._connection.failed(error)
         self._failed_phase = self._phase
         self._watch_has_failed |= self._phase is Phase.WATCH
-        self._log_failure(error, self._connection.failures, delay)
+        self._failure_log.failed(error, self._connection.failures, delay)
         await self._backoff.wait(delay, at_least=_requested_delay(error, delay))
-
-    def _log_failure(self, error: Exception, failures: int, delay: float) -> None:
-        """Log the first failure and every tenth, because an hour of outage causes about 80 failures.
-
-        In between, a failure is logged if its cause differs from that of the previous line, but each cause at most
-        twice.
-        """
-        if failures == 1 or failures % 10 == 0:
-            self._logged_causes.clear()
-        cause = _cause(error)
-        if cause in self._logged_causes[-1:] or self._logged_causes.count(cause) >= 2:
-            return
-        self._logged_causes.append(cause)
-        resource = self._source.resource
-        unexpected = not isinstance(error, InformerError | OSError)
-        _log.warning(
-            "%s: %s (failure %d in a row; next attempt in %.1f s)",
-            self._state.name,
-            describe(error, resource),
-            failures,
-            delay,
-            exc_info=error if unexpected and not resource.sensitive else None,
-            extra={"resource": str(resource), "failures": failures, "delay": delay},
-        )
 
     def _recovered(self) -> None:
         """Reset the failure count and log the recovery.
@@ -359,14 +333,7 @@ class Reflector(Generic[T]):
         failures = self._connection.failures
         self._connection.recovered()
         self._failed_phase = None
-        if failures:
-            _log.warning(  # the same level as the failures, so that their end is visible too
-                "%s: the server answers again after %d failure%s",
-                self._state.name,
-                failures,
-                "s" * (failures > 1),
-                extra={"resource": str(self._source.resource), "failures": failures},
-            )
+        self._failure_log.recovered(failures)
 
     # ------------------------------------------------------------------ LIST
 
@@ -393,7 +360,10 @@ class Reflector(Generic[T]):
         deletes between them. After a second expiry, the list is requested without pagination. Otherwise frequent
         compactions could prevent every list from completing.
         """
-        for options in (self._state.list_options(), ListOptions(resource_version="", limit=self._state.page_size)):
+        for options in (
+            self._state.list_options(),
+            ListOptions(resource_version="", limit=self._state.pagination.page_size),
+        ):
             try:
                 return await self._fetch_pages(options)
             except _TokenExpiredError as error:
@@ -606,25 +576,6 @@ class _TokenExpiredError(Exception):
     """A continue token has expired, because the server has compacted its snapshot."""
 
 
-def describe(error: BaseException, resource: Resource) -> str:
-    """Describe an error in one short line.
-
-    For a sensitive resource, the message of an exception from outside this library is omitted, because it may quote
-    an object.
-    """
-    if is_storage_error(error):  # the object may be in any namespace, not only the watched one
-        command = f"python -m informer scan {resource}{' -A' * resource.namespaced}"
-        return f"{error}; one stored object that the server cannot read may be the cause. To find it, run `{command}`"
-    if isinstance(error, InformerError):
-        return str(error)
-    name = type(error).__name__
-    try:
-        text = "" if resource.sensitive else excerpt(" ".join(str(error).split()), 1000)
-    except Exception:  # noqa: BLE001 - any `__str__` may raise, as that of a ClientResponseError without a request
-        text = ""
-    return f"{name}: {text}" if text else name
-
-
 def _requested_delay(error: Exception, delay: float) -> float:
     """Return how many seconds of the backoff `delay` the server requested, and which therefore must not be skipped.
 
@@ -633,11 +584,6 @@ def _requested_delay(error: Exception, delay: float) -> float:
     if not isinstance(error, ApiError):
         return 0.0
     return min(delay, error.retry_after or (delay if error.status == 429 else 0.0))
-
-
-def _cause(error: Exception) -> tuple[object, ...]:
-    """Return a comparable key for the cause of a failure. It omits the message, which may differ each time."""
-    return type(error), getattr(error, "status", 0), getattr(error, "reason", ""), is_storage_error(error)
 
 
 def _outcome(error: Exception) -> str:

@@ -20,7 +20,10 @@ import math
 
 from attrs import define, field
 
+from informer.cache.pagination import Pagination
 from informer.cache.renewals import Renewals
+from informer.cache.restore_check import RestoreCheck
+from informer.cache.streaming_lists import StreamingLists
 from informer.core.errors import AnswerTooLargeError, ApiError, ItemTooLargeError, StreamBrokenError
 from informer.core.versions import is_older
 from informer.listerwatcher.protocol import ListOptions
@@ -29,7 +32,6 @@ from informer.listerwatcher.timeouts import WATCH_OVERDUE
 
 _log = logging.getLogger("informer.reflector")
 
-PAGE_SIZE = 500
 SHORT_WATCH_SECONDS = 1.0
 """Events within this time of opening a watch may be replays of old changes, and a watch that ends within it may really
 have been rejected (kubernetes#104171). Neither confirms that the cache is up to date.
@@ -45,11 +47,6 @@ failed.
 
 A shorter `relist_period` replaces this value. Listing more often would add load to a struggling server
 (kubernetes#97991).
-"""
-SILENT_SECONDS = 299.0
-"""If a server that has sent bookmarks before sends nothing for this long, its `resourceVersion` is compared with ours.
-
-The time adds up over consecutive watches. The value is just under the length of the shortest default watch.
 """
 LIST_ATTEMPTS = 3
 """The number of lists to try before watching again, in situations where a watch is unlikely to help."""
@@ -106,59 +103,6 @@ class WatchRecord:
 
 
 @define
-class StreamingLists:
-    """Decides whether to use a streaming list or to fall back to an ordinary list.
-
-    One stream causes a fallback if the server rejects it (see `on_error` for the statuses) or never marks the end of
-    its initial events. So do two streams that end early, or three that fail in any way. If the ordinary list then
-    succeeds, streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried
-    again.
-
-    Attributes:
-        enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
-        problem: The reason for falling back for the next list, or an empty string if there is none.
-    """
-
-    enabled: bool
-    problem: str = ""
-    _failed: int = 0
-    _unfinished: int = 0
-
-    @property
-    def usable(self) -> bool:
-        """Whether the next complete list should be a streaming list."""
-        return self.enabled and not self.problem
-
-    def on_opened(self) -> None:
-        """Record that the server accepted a stream. The stream counts as unfinished until `reset` is called."""
-        self._unfinished += 1
-
-    def on_error(self, error: Exception) -> bool:
-        """Record that a stream failed.
-
-        Return True if the server cannot stream lists, so the fallback needs no backoff.
-        """
-        self._failed += 1
-        status, reason = (error.status, error.reason) if isinstance(error, ApiError) else (0, "")
-        if status in {400, 405, 422}:
-            self.problem = f"the server refuses streaming lists: {error}"
-        elif reason == "UnmarkedList":
-            self.problem = str(error)
-        elif self._unfinished >= 2:
-            self.problem = "two streams ended before their list was complete"
-        elif self._failed >= 3 or status in {403, 404, 500, 501}:
-            # RBAC may allow list but not watch, a gateway may not support watches, and a server may have a bug that
-            # affects only streaming lists.
-            self.problem = f"streaming lists fail: {error}"
-        return status in {400, 405, 422} or reason == "UnmarkedList"
-
-    def reset(self) -> None:
-        """Clear the failure counts and the reason for a fallback."""
-        self.problem = ""
-        self._failed = self._unfinished = 0
-
-
-@define
 class ReflectorState:
     """The reflector's state between two requests, and the rules that choose the next request.
 
@@ -172,9 +116,6 @@ class ReflectorState:
         synced: Whether a complete list has been published to the store.
         require_latest: Whether the next list must ask for the most recent state, instead of one not older than
             `version`.
-        paged: Whether the first list took more than one page, or a later response was too large. If so, later lists
-            paginate through the most recent state.
-        page_size: The maximum number of objects in a page.
         lists_due: The number of lists to attempt before the next watch, even though `version` is known.
         overdue: Whether a list was due and has failed, with no successful list since. An open watch then proves
             nothing, because a server that cannot read a stored object still accepts watches on its frozen watch
@@ -182,6 +123,8 @@ class ReflectorState:
         watches_in_doubt: Whether recent watches opened but delivered nothing, and the list that replaced them failed
             too. A new watch then proves nothing until it delivers an event.
         failed_lists: The number of consecutive failed lists.
+        pagination: Decides whether lists are paginated.
+        restore_check: Decides when to check whether the server was restored from a backup.
         renewals: Decides whether silent watches are renewed.
         renewing: The watch that the next request continues over a new connection, if any.
     """
@@ -193,12 +136,12 @@ class ReflectorState:
     version: str = field(default="", init=False)
     synced: bool = field(default=False, init=False)
     require_latest: bool = field(default=False, init=False)
-    paged: bool = field(default=False, init=False)
-    page_size: int = field(factory=lambda: PAGE_SIZE, init=False)
     lists_due: int = field(default=0, init=False)
     overdue: bool = field(default=False, init=False)
     watches_in_doubt: bool = field(default=False, init=False)
     failed_lists: int = field(default=0, init=False)
+    pagination: Pagination = field(factory=Pagination, init=False)
+    restore_check: RestoreCheck = field(factory=RestoreCheck, init=False)
     renewals: Renewals = field(factory=Renewals, init=False)
     renewing: WatchRecord | None = field(default=None, init=False)
 
@@ -211,13 +154,6 @@ class ReflectorState:
     _failed_version: str = field(default="", init=False)
     _expired: int = field(default=0, init=False)
     _not_understood: bool = field(default=False, init=False)
-    # These fields track whether pagination works.
-    _pages: int = field(default=0, init=False)
-    _failed_pages: int = field(default=0, init=False)
-    # These fields help to detect a server that was restored from a backup.
-    _sends_bookmarks: bool = field(default=False, init=False)
-    _silent_seconds: float = field(default=0.0, init=False)
-    _ended_cleanly: bool = field(default=False, init=False)
 
     # ------------------------------------------------------------------ what comes next
 
@@ -229,7 +165,7 @@ class ReflectorState:
             return Phase.WATCH
         if self._watches_fail or (self._failures >= 2 and now - self._checked_at >= self.unconfirmed_seconds):
             return Phase.LIST  # not a streaming list, because that is a watch too and would fail alike
-        return Phase.CHECK_VERSION if self.silent else Phase.WATCH
+        return Phase.CHECK_VERSION if self.restore_check.due else Phase.WATCH
 
     @property
     def must_list(self) -> bool:
@@ -239,31 +175,20 @@ class ReflectorState:
     def list_options(self) -> ListOptions:
         """Return the options for the first page of a list. The first rule that applies decides.
 
-        - If `paged` or `require_latest` is set, and after every third failed list, paginate through the most recent
-          state (an empty version).
+        - If pagination is needed or `require_latest` is set, and after every third failed list, paginate through the
+          most recent state (an empty version).
         - After the first sync, ask for any state that is not older than the last seen version. This request has no
           limit, because a limit would make the server return exactly that version, which the store already has.
         - Before the first sync, paginate through the most recent state, or use version `0` (any cached state) if
           `consistent_first_list` is False. Later lists never use `0`, because a stale watch cache can resurrect
           deleted objects (elastic/cloud-on-k8s#4956).
-
-        After two consecutive lists have failed between pages, the limit is dropped.
         """
-        limit = None if self._failed_pages >= 2 else self.page_size
-        if self.require_latest or self.paged or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
+        limit = self.pagination.limit
+        if self.require_latest or self.pagination.needed or (self.failed_lists > 0 and self.failed_lists % 3 == 0):
             return ListOptions(resource_version="", limit=limit)
         if self.synced:
             return ListOptions(resource_version=self.version, limit=None)
         return ListOptions(resource_version="" if self.consistent_first_list else "0", limit=limit)
-
-    @property
-    def silent(self) -> bool:
-        """Whether watches have been silent for so long that the server's version must be compared with ours.
-
-        A server that was restored from a backup accepts our version, which lies in its future, and then stays silent
-        for hours (kubernetes#107457). Silence means nothing if the server has never sent a bookmark.
-        """
-        return self._sends_bookmarks and self._silent_seconds >= SILENT_SECONDS
 
     @property
     def trusts_open_watch(self) -> bool:
@@ -287,14 +212,12 @@ class ReflectorState:
 
     def on_bookmark(self, version: str) -> None:
         """Record a bookmark from the server."""
-        self._sends_bookmarks = True
+        self.restore_check.on_bookmark()
         self.advance(version)
 
     def on_page(self, *, more: bool) -> None:
         """Record that a page of a list has arrived. `more` says whether another page follows."""
-        self._pages += 1
-        if more and not self.synced:
-            self.paged = True
+        self.pagination.on_page(more=more, first_list=not self.synced)
 
     def on_list(self, version: str, now: float) -> None:
         """Record that a complete list has been published to the store."""
@@ -305,8 +228,9 @@ class ReflectorState:
         self.advance(version)
         self.synced = True
         self.require_latest = self.overdue = self._watches_fail = False
-        self.lists_due = self.failed_lists = self._pages = self._failed_pages = 0
-        self._silent_seconds = 0.0
+        self.lists_due = self.failed_lists = 0
+        self.pagination.on_list()
+        self.restore_check.reset()
         self._confirmed(now)
 
     def on_version(self, theirs: str, now: float) -> bool:
@@ -316,14 +240,14 @@ class ReflectorState:
         the cache is confirmed only if the preceding silent watch ended cleanly; the version alone says nothing about
         missed events.
         """
-        self._silent_seconds = 0.0
+        self.restore_check.reset()
         if is_older(theirs, self.version):
             _log.warning("%s: the server's version went back from %s to %s", self.name, self.version, theirs)
             self._forget_version()
             return False
-        if self._ended_cleanly:
+        if self.restore_check.ended_cleanly:
             self._confirmed(now)
-        return self._ended_cleanly
+        return self.restore_check.ended_cleanly
 
     def on_watch_opened(self, seconds: float, now: float) -> WatchRecord:
         """Record that the server accepted a watch with a timeout of `seconds`.
@@ -344,9 +268,9 @@ class ReflectorState:
         If the watch ended with an error, the reflector calls `on_error` afterwards.
         """
         lasted = now - watch.opened
-        self._silent_seconds = 0.0 if watch.heard else self._silent_seconds + lasted
-        long = self._ended_cleanly = watch.clean and lasted >= SHORT_WATCH_SECONDS
-        confirms = long and not self.silent
+        long = watch.clean and lasted >= SHORT_WATCH_SECONDS
+        self.restore_check.on_watch_end(lasted, heard=watch.heard, cleanly=long)
+        confirms = long and not self.restore_check.due
         if confirms:
             watch.confirmed_at = now  # a clean end means that the server had no more events to send
         if watch.confirmed_at is not None:
@@ -385,7 +309,9 @@ class ReflectorState:
             self.require_latest |= is_storage_error(error)  # the server's watch cache would return an old state
         match phase:
             case Phase.LIST if isinstance(error, AnswerTooLargeError):
-                return self._on_too_large(now)
+                paginated = self.list_options() == ListOptions(resource_version="", limit=self.pagination.page_size)
+                self._on_failed_list(now)
+                return self.pagination.on_too_large(paginated=paginated)
             case Phase.LIST:
                 self._on_failed_list(now)
             case Phase.STREAM:
@@ -393,7 +319,7 @@ class ReflectorState:
                 if self.streams.on_error(error):
                     return True
             case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list
-                self._silent_seconds = 0.0
+                self.restore_check.reset()
         if isinstance(error, ApiError) and (error.expired or error.version_too_large):
             # Skip the backoff only for the first such error since the last healthy watch. Otherwise a list and a 410
             # could alternate in a hot loop.
@@ -439,26 +365,13 @@ class ReflectorState:
         self.require_latest |= self.version == self._failed_version
         self._failed_version = self.version
 
-    def _on_too_large(self, now: float) -> bool:
-        """React to an oversized response by paginating, or by shrinking the pages.
-
-        Return True if this switched pagination on, in which case the next list needs no backoff.
-        """
-        if self.list_options() == ListOptions(resource_version="", limit=self.page_size):
-            self.page_size = max(1, self.page_size // 4)  # an object can be a megabyte large
-        self._on_failed_list(now)
-        self._failed_pages = 0
-        first, self.paged = not self.paged, True
-        return first
-
     def _on_failed_list(self, now: float) -> None:
         self._checked_at = now
         self._watches_fail = False
         self.watches_in_doubt = self._failed_watches >= 2
         self.lists_due = max(0, self.lists_due - 1)
         self.failed_lists += 1
-        self._failed_pages = self._failed_pages + 1 if self._pages else 0
-        self._pages = 0
+        self.pagination.on_failed_list()
         self.streams.reset()  # ordinary lists fail too, so streaming was not the cause
 
 

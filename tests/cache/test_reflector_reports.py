@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from informer.cache.reflector import describe
+from informer.cache.failure_log import describe
 from informer.core.errors import AnswerTooLargeError, ApiError, StreamBrokenError
 from informer.core.resource import Resource
 from informer.listerwatcher.protocol import Bookmark

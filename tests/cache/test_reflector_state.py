@@ -12,9 +12,9 @@ from informer.cache.reflector_state import (
     UNCONFIRMED_SECONDS,
     Phase,
     ReflectorState,
-    StreamingLists,
     WatchRecord,
 )
+from informer.cache.streaming_lists import StreamingLists
 from informer.core.errors import ApiError, ItemTooLargeError, StreamBrokenError
 from informer.core.versions import is_decimal, is_older
 from informer.listerwatcher.protocol import ListOptions

@@ -561,7 +561,7 @@ class Play:
         reflector, cache = self.informer.scopes[""].reflector, self.informer.scopes[""].cache
         assert reflector is not None
         ahead = cache.synced and int(cache.version or 0) > int(self.server.resource_version)
-        return self.restored and not (ahead and reflector._state._sends_bookmarks)
+        return self.restored and not (ahead and reflector._state.restore_check.sends_bookmarks)
 
     async def _in_step(self, when: str) -> None:
         """The store becomes what the server has, and the handlers hear all of it, in bounded time."""
@@ -661,7 +661,7 @@ async def playing(mode: Mode) -> AsyncIterator[Play]:
     """A running informer with one plain handler, on a server with two objects. Everything is closed and gone afterwards."""
     random.seed(7)
     async with AsyncExitStack() as stack:
-        stack.enter_context(mock.patch("informer.cache.reflector_state.PAGE_SIZE", mode.page_size))
+        stack.enter_context(mock.patch("informer.cache.pagination.PAGE_SIZE", mode.page_size))
         stack.enter_context(keeping("informer"))
         complaints = stack.enter_context(keeping("asyncio"))
         server = await stack.enter_async_context(FakeApiServer())

@@ -170,7 +170,7 @@ async def test_restored(
     what was undone undone.
     """
     monkeypatch.setattr(
-        "informer.cache.reflector_state.SILENT_SECONDS", 7.0
+        "informer.cache.restore_check.SILENT_SECONDS", 7.0
     )  # only as long without a word makes it suspicious
     widgets, namespace = await cluster.widgets(), await cluster.namespace()
     await server.fill(cluster, widgets, namespace, 300)
@@ -180,7 +180,9 @@ async def test_restored(
         assert reflector is not None
         writes = 0
         async with asyncio.timeout(GIVE_UP_SECONDS):
-            while not reflector._state._sends_bookmarks:  # which come only to a watch that has brought something
+            while (
+                not reflector._state.restore_check.sends_bookmarks
+            ):  # which come only to a watch that has brought something
                 writes += 1
                 await cluster.patch(widgets, "w0002", {"spec": {"n": writes}}, namespace=namespace)
                 await asyncio.sleep(1)

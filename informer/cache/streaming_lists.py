@@ -1,0 +1,60 @@
+"""Decides, without any I/O, whether the reflector's next list is a streaming list."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from informer.core.errors import ApiError
+
+
+@define
+class StreamingLists:
+    """Decides whether to use a streaming list or to fall back to an ordinary list.
+
+    One stream causes a fallback if the server rejects it (see `on_error` for the statuses) or never marks the end of
+    its initial events. So do two streams that end early, or three that fail in any way. If the ordinary list then
+    succeeds, streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried
+    again.
+
+    Attributes:
+        enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
+        problem: The reason for falling back for the next list, or an empty string if there is none.
+    """
+
+    enabled: bool
+    problem: str = ""
+    _failed: int = 0
+    _unfinished: int = 0
+
+    @property
+    def usable(self) -> bool:
+        """Whether the next complete list should be a streaming list."""
+        return self.enabled and not self.problem
+
+    def on_opened(self) -> None:
+        """Record that the server accepted a stream. The stream counts as unfinished until `reset` is called."""
+        self._unfinished += 1
+
+    def on_error(self, error: Exception) -> bool:
+        """Record that a stream failed.
+
+        Return True if the server cannot stream lists, so the fallback needs no backoff.
+        """
+        self._failed += 1
+        status, reason = (error.status, error.reason) if isinstance(error, ApiError) else (0, "")
+        if status in {400, 405, 422}:
+            self.problem = f"the server refuses streaming lists: {error}"
+        elif reason == "UnmarkedList":
+            self.problem = str(error)
+        elif self._unfinished >= 2:
+            self.problem = "two streams ended before their list was complete"
+        elif self._failed >= 3 or status in {403, 404, 500, 501}:
+            # RBAC may allow list but not watch, a gateway may not support watches, and a server may have a bug that
+            # affects only streaming lists.
+            self.problem = f"streaming lists fail: {error}"
+        return status in {400, 405, 422} or reason == "UnmarkedList"
+
+    def reset(self) -> None:
+        """Clear the failure counts and the reason for a fallback."""
+        self.problem = ""
+        self._failed = self._unfinished = 0
