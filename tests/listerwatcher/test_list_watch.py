@@ -17,6 +17,7 @@ from informer import (
     ApiError,
     Bookmark,
     DegradedListerWatcher,
+    IncompleteError,
     InformerOptions,
     ListOptions,
     ListWatch,
@@ -413,3 +414,15 @@ async def test_unrelated_attribute_of_a_source(caplog: pytest.LogCaptureFixture)
     (command,) = wrapper.quarantine["default/a"].fix_commands()
     assert command.startswith("kubectl patch")
     assert command in caplog.text
+
+
+@pytest.mark.parametrize("other_label", ["fine", object(), "\ud800"], ids=["string", "object", "surrogate"])
+async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
+    """When a row cannot be encoded, it should make exactly the reads incomplete whose selector matches it."""
+    row = host(spec=object())
+    row["metadata"]["labels"] = {"app": "web", "other": other_label}
+    async with SharedInformer(scripted(row)) as informer:
+        await informer.wait_for_sync(timeout=5)
+        assert informer.lister.list(label_selector="app=db", require_complete=True) == []
+        with pytest.raises(IncompleteError):
+            informer.lister.list(label_selector="app=web", require_complete=True)
