@@ -11,7 +11,7 @@ import pytest
 from attrs import evolve
 from prometheus_client import CollectorRegistry
 
-from informer import InformerFactory, InformerOptions, readiness
+from informer import InformerFactory, InformerOptions, SyncError, readiness
 from informer.testing import FakeApiServer, faults, match
 from tests.support import CLUSTERS, TIMEOUT_CHECK, WIDGETS, Replay
 
@@ -112,3 +112,23 @@ async def test_another_version(
     assert "no longer served; the server has it only as v2" in str(informer.health.last_error)
     assert not new.health.installed
     assert "not installed (the server has it only as v2)" in caplog.text
+
+
+async def test_wrong_scope_fails_the_sync_with_a_hint(factory: InformerFactory) -> None:
+    """When a cluster-scoped kind is requested in a namespace, it should fail the wait and name the mistake."""
+    informer = factory.informer(evolve(CLUSTERS, namespaced=True), namespace="a", optional=True)
+    with pytest.raises(SyncError, match="is cluster-scoped: pass namespaced=False"):
+        await asyncio.wait_for(informer.wait_for_sync(), 100)
+
+
+async def test_wrong_scope_is_noticed_after_installation(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When a kind is installed later as cluster-scoped, it should be failing until the kind is uninstalled."""
+    informer = factory.informer(WIDGETS, namespace="a", optional=True)
+    await informer.wait_for_sync()
+    server.add_resource(evolve(WIDGETS, namespaced=False))
+    await asyncio.sleep(400)
+    assert informer.health.state == "failing"
+    assert "is cluster-scoped" in str(informer.health.last_error)
+    server.remove_resource(evolve(WIDGETS, namespaced=False))
+    await asyncio.sleep(130)
+    assert informer.health.state == "live"
