@@ -229,3 +229,24 @@ async def test_logs_of_others(caplog) -> None:
         with pytest.raises(SyncError):
             await wait_for(api, JOBS, "migrate", bool, namespace="shop", timeout=60)
         assert "failure 1 in a row" in caplog.text, "a minute later"
+
+
+@pytest.mark.parametrize("recreated", [False, True])
+@pytest.mark.parametrize("polling", [False, True])
+async def test_slow_condition_sees_the_state_of_a_deleted_object(recreated, polling) -> None:
+    """When the Job completes and is deleted while a condition runs past the timeout, it should succeed."""
+
+    async def slowly(obj):
+        await asyncio.sleep(60)
+        return conditions.job_succeeded(obj)
+
+    async with serving_a_job() as (server, api):
+        if polling:
+            server.forbid(JOBS, "watch")
+        waiting = await begin(api, slowly, timeout=15)
+        set_status(server, COMPLETE)
+        await asyncio.sleep(20)
+        server.delete(JOBS, "migrate", namespace="shop")
+        if recreated:
+            server.create(JOBS, job())
+        assert conditions.job_succeeded(await waiting)
