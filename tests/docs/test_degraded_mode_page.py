@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from informer import InformerFactory
+from informer import InformerFactory, InformerOptions
 from informer.resources import CONFIG_MAPS
 from informer.testing import FakeApiServer
 from tests.docs.pages import blocks, program
@@ -65,3 +65,19 @@ async def test_the_warning(caplog: pytest.LogCaptureFixture) -> None:
         async with names["node_pools"](api, "clusters", {"pool-b", "clusters/pool-b\n"}) as pools:
             await pools.wait_for_sync(timeout=5)
     assert [f"WARNING {message}\n" for message in caplog.messages] == [blocks(PAGE, "text")[2]]
+
+
+async def test_recovers_after_too_many_keys_are_corrected() -> None:
+    """When the ConfigMap has more keys than `max_bad` and is then corrected, it should apply the correction."""
+    resource = program("custom-sources", "node_pools")["NODEPOOLS"]
+    async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:
+        for name in "abc":
+            server.create(resource, {"metadata": {"name": name, "namespace": "x"}})
+        server.create(CONFIG_MAPS, {"metadata": {"name": "known-bad", "namespace": "ops"}})
+        async with InformerFactory(api, options=InformerOptions(max_bad=1)) as factory:
+            pools = await program(PAGE, "guarded_informer")["guarded_informer"](factory, resource, "ops")
+            await pools.wait_for_sync(timeout=5)
+            for keys, expected in [("x/a x/b", ("failing", 3)), ("x/a", ("live", 2))]:
+                server.patch(CONFIG_MAPS, "known-bad", {"data": {"keys": keys}}, namespace="ops")
+                await asyncio.sleep(120)
+                assert (pools.health.state, len(pools.lister)) == expected
