@@ -121,7 +121,8 @@ class BudgetIndex:
         self._metrics = metrics
         self._lock = threading.Lock()
         self._budgets: dict[str, dict[str, _Budget]] = {}
-        self._quarantined: dict[str, set[str]] = {}
+        # The invalid PDBs by namespace and name, each with the lister of its informer if `follow` reported it.
+        self._quarantined: dict[str, dict[str, Any]] = {}
         self._waiters: dict[BudgetKey, dict[Hashable, _Waiter]] = {}
         self._budget_keys: dict[Hashable, dict[BudgetKey, None]] = {}
         self._refused_at: dict[str, float] = {}  # The time of each pod's last rejection, by uid, oldest first.
@@ -154,7 +155,14 @@ class BudgetIndex:
         def learn(budget: Any, updated: Any = None) -> None:
             self.set(budget, updated, api_version=api_version)
 
-        return informer.add_handler(on_add=learn, on_update=learn, on_delete=self.drop, on_quarantined=self.quarantined)
+        def quarantined(old: Any, entry: Any) -> None:
+            self.quarantined(old, entry)
+            namespace, name = _budget_key(entry)
+            with self._lock:
+                if name in self._quarantined.get(namespace, ()):
+                    self._quarantined[namespace][name] = getattr(informer, "lister", None)
+
+        return informer.add_handler(on_add=learn, on_update=learn, on_delete=self.drop, on_quarantined=quarantined)
 
     def set(self, budget: Any, updated: Any = None, /, *, api_version: str | None = None) -> None:
         """Record a new or changed PDB, and release as many waiting keys as it allows disruptions, oldest first.
@@ -184,7 +192,7 @@ class BudgetIndex:
                 self._deselected_marks[learned.namespace] = learned.mark
             lost_pod = before is not None and learned.needs_all and learned.healthy < before.healthy
             self._budgets.setdefault(learned.namespace, {})[learned.name] = learned
-            self._quarantined.get(learned.namespace, set()).discard(learned.name)
+            self._quarantined.get(learned.namespace, {}).pop(learned.name, None)
             released = list(self._freed_by(learned))
             # The PDB lost a healthy pod, which may be a waiting pod that has finished. Only the caller's next pass can
             # see that, so wake these keys without releasing them in the throttle.
@@ -202,7 +210,7 @@ class BudgetIndex:
         with self._lock:
             self._deselected_marks[namespace] = self._throttle.mark()
             self._budgets.get(namespace, {}).pop(name, None)
-            self._quarantined.get(namespace, set()).discard(name)
+            self._quarantined.get(namespace, {}).pop(name, None)
             now = self._throttle.now()
             free = [
                 key
@@ -218,14 +226,14 @@ class BudgetIndex:
 
         Evictions in that namespace are then sent as if there were no index, until the PDB is passed to `set` or
         `drop`. An informer does not report the deletion of an object that was never valid, so call `drop(entry)`
-        yourself in that case.
+        yourself in that case, unless you use `follow`.
 
         This method can be used as an informer's `on_quarantined(old, entry)` handler.
         """
         namespace, name = _budget_key(entry)
         with self._lock:
             self._budgets.get(namespace, {}).pop(name, None)
-            self._quarantined.setdefault(namespace, set()).add(name)
+            self._quarantined.setdefault(namespace, {})[name] = None
 
     # ------------------------------------------------------------------ used during a drain
 
@@ -404,6 +412,18 @@ class BudgetIndex:
         while self._refused_at[oldest := next(iter(self._refused_at))] < now - _REMEMBER_SECONDS:
             del self._refused_at[oldest]
 
+    def _has_quarantined(self, namespace: str) -> bool:
+        """Return whether the namespace has an invalid PDB, after forgetting those that were deleted.
+
+        Handlers get no delete for a PDB that they never saw in a valid state, so only the cache can tell.
+        """
+        listers = self._quarantined.get(namespace, {})
+        for name, lister in list(listers.items()):
+            if lister is not None and _is_deleted(lister, f"{namespace}/{name}"):
+                del listers[name]
+                self._deselected_marks[namespace] = self._throttle.mark()
+        return bool(listers)
+
     def _selecting(self, pod: PodRef) -> list[_Budget]:
         """Return the PDBs that select the pod, including those for which that cannot be determined."""
         return [budget for budget in self._budgets.get(pod.namespace, {}).values() if budget.selects(pod) is not False]
@@ -412,7 +432,7 @@ class BudgetIndex:
         if unprotected(pod):
             return "allowed", []
         budgets = self._selecting(pod)
-        if self._quarantined.get(pod.namespace) or any(budget.selects(pod) is None for budget in budgets):
+        if self._has_quarantined(pod.namespace) or any(budget.selects(pod) is None for budget in budgets):
             return "unknown", []
         # The API server always rejects the eviction of a pod that several PDBs select.
         verdict: Verdict = "allowed" if not budgets else "blocked"
@@ -476,6 +496,13 @@ class BudgetIndex:
             if self._metrics is not None:
                 self._metrics.released(key)
             self._wake(key)
+
+
+def _is_deleted(lister: Any, key: str) -> bool:
+    try:
+        return lister.get(key, None) is None
+    except Exception:  # noqa: BLE001 - the PDB is still quarantined, or the cache can no longer be read
+        return False
 
 
 def _budget_key(budget: Any) -> BudgetKey:

@@ -411,7 +411,9 @@ class Reflector(Generic[T]):
 
     async def _check_version(self) -> None:
         self._slow_call.expect_page(self._request_timeout)
-        page = await self._source.list(ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout))
+        options = ListOptions(resource_version="", limit=1, request_timeout=self._request_timeout)
+        with activity.version_only():
+            page = await self._source.list(options)
         if self._state.on_version(page.resource_version, asyncio.get_running_loop().time()) and not self._state.overdue:
             self._connection.confirmed()
 

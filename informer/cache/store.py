@@ -71,6 +71,9 @@ class Cache(Generic[T]):
         state, deltas = await collected.build(TimeSlice(), initial=not self.synced)
         old, self.state = self.state, state
         self.synced = True
+        for key, held in old.quarantined.items():
+            if state.get(key) is None:
+                self.handlers.quarantined_deleted(held.withheld)
         self.handlers.put_list(deltas, awaited=self.awaited)
         self.awaited = False
         for kind, found in deltas.items():
@@ -97,18 +100,21 @@ class Cache(Generic[T]):
 
     def apply(self, event: Item[T] | Withheld | Deleted[T], /) -> None:
         """Apply one watch event to the store, and queue the resulting changes for the handlers."""
+        version = event.resource_version
+        if not isinstance(event, Item):
+            if isinstance(event, Withheld):
+                self.recorder.undecodable()
+            else:
+                if (held := self.state.quarantined.get(event.key)) is not None:
+                    self.handlers.quarantined_deleted(held.withheld)
+                if is_older(version, self.version):  # a DELETED event may carry an old version (kubernetes#58545)
+                    version = ""
         deltas = self.state.apply(event)
         if deltas:
             self.handlers.put(deltas)
             for delta in deltas:
                 self.recorder.event(_KINDS[type(delta.change)])
-        if isinstance(event, Item):
-            self._advance(event.resource_version)
-        elif isinstance(event, Withheld):
-            self.recorder.undecodable()
-            self._advance(event.resource_version)
-        else:  # a DELETED event may carry a version that is older than the cache's (kubernetes#58545)
-            self._advance("" if is_older(event.resource_version, self.version) else event.resource_version)
+        self._advance(version)
 
     def bookmark(self, bookmark: Bookmark, /) -> None:
         """Record that the store is up to date as of the bookmark's version."""

@@ -21,7 +21,7 @@ from informer.client.shard import Shard
 from informer.codec.raw_json import DECODE_ERRORS
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
-from informer.core.selectors import compile_field_selector, field_terms, require_selector
+from informer.core.selectors import compile_field_selector, field_terms, optional_selector
 from informer.listerwatcher.protocol import Bookmark, Deleted, Event, Item, OnItem, Withheld
 
 _log = logging.getLogger("informer.api")
@@ -54,8 +54,8 @@ class Selection:
         self,
         resource: Resource,
         namespace: str,
-        labels: str,
-        fields: str,
+        labels: str | None,
+        fields: str | None,
         shard: Shard | None,
         *,
         filter_labels: bool | None = None,
@@ -63,9 +63,11 @@ class Selection:
         self._resource = resource
         self._namespace = namespace
         self.shard = shard
+        labels = optional_selector("label_selector", labels)
+        fields = optional_selector("field_selector", fields)
         selectors = {
-            "labelSelector": require_selector("label_selector", labels),
-            "fieldSelector": require_selector("field_selector", fields),
+            "labelSelector": labels,
+            "fieldSelector": fields,
             "shardSelector": "" if shard is None else shard.selector,
         }
         self.query = {name: text for name, text in selectors.items() if text}

@@ -84,7 +84,7 @@ class Triggers:
                 log(error, "the function `changed` failed for %s, which counts as a change", new)
                 return False
 
-        def handle(change: Change[T]) -> None:
+        def handle(change: Change[Any]) -> None:
             if isinstance(change, Updated) and not change.resync and is_unchanged(change.old, change.new):
                 return
             states = _states(change, withheld=reads_withheld)
@@ -103,7 +103,10 @@ class Triggers:
                         log(error, "the function that names the keys for %s failed, so nothing runs for it", obj)
 
         self.listens_to.append(informer)
-        self.handlers.append(informer.add_stored_handler(handle, f"controller {self.name}"))
+        handler = informer.add_stored_handler(handle, f"controller {self.name}")
+        if reads_withheld and on_removed is None:  # `on_removed` needs a valid state
+            handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
+        self.handlers.append(handler)
 
     def _changed(self, key: str, change: Change[Any], obj: Any) -> None:
         """Enqueue a key. If it is being reconciled, record the change instead, since it may be that reconcile's own

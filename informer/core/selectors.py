@@ -64,6 +64,11 @@ def field_terms(text: str) -> list[str]:
     return re.findall(r"(?:\\.|[^,\\]|\\\Z)+", text, re.DOTALL)
 
 
+def optional_selector(name: str, value: object) -> str:
+    """Return a selector as `require_selector` does, but read None as no selector, like the official client."""
+    return "" if value is None else require_selector(name, value)
+
+
 def require_selector(name: str, value: object) -> str:
     """Return `value` if it is a string. `name` is the argument's name for the error.
 

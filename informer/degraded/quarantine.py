@@ -138,9 +138,14 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         if self._max_entries is not None and len(self) > self._max_entries:
             return TooManyBadObjectsError(len(self), self._max_entries)
         if not self._any_good and len(self) > 1:
-            (name, _), *_ = self._refusals.most_common(1) or [("nothing can read their bytes", 0)]
-            return AllObjectsBadError(f"all {len(self)} objects of {self._resource} are withheld: {name}")
+            return AllObjectsBadError(f"all {len(self)} objects of {self._resource} are withheld: {self._culprit}")
         return self._reminder_error
+
+    @property
+    def _culprit(self) -> str:
+        """The check or `decode` function that has rejected the most objects."""
+        (name, _), *_ = self._refusals.most_common(1) or [("nothing can read their bytes", 0)]
+        return name
 
     def subscribe(self, callback: Callable[[QuarantineChange], object], /) -> AbstractContextManager[None]:
         """Return a context manager that calls `callback` for every change of the quarantine while it is open.

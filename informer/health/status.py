@@ -37,12 +37,13 @@ class Health:
             or the clean end of a watch. Opening a watch also counts, unless the preceding watches delivered nothing.
             Before the first contact, this is the time since the informer started.
         last_error: A description of the quarantine's current `failure`, or else of the latest failed request or the
-            exception that stopped the informer. A failed request is still described after the informer has recovered.
-            None if nothing has failed.
+            exception that stopped the informer. A failed request is still described after the informer has recovered,
+            unless `all_withheld` is True, in which case that is described. None if nothing has failed.
         last_error_at: The time of the latest failed request or of that exception, in UTC, or None.
         consecutive_failures: The number of failed requests since the server was last known to be healthy.
         all_withheld: True if there are several objects and all of them are quarantined. That suggests a wrong check
-            or `decode` function.
+            or `decode` function. With a list of namespaces, the objects of all namespaces count together, so one
+            namespace that has only invalid objects is not `failing`.
         installed: False while the resource of an informer with `optional=True` is not installed. Such an informer is
             synced and empty.
         namespaces: For an informer that watches a list of namespaces, the health of each namespace; otherwise empty.

@@ -7,10 +7,10 @@ client and the reflector, and they may copy, rebuild or serialize options and pa
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 
 @frozen
@@ -21,10 +21,13 @@ class Listener:
         on_progress: Called when events or new objects have arrived, even if a filter drops all of them.
         on_connection: Called when a watch has opened over a network connection, which could later die without an
             error. The argument is the number of the client's other open watches. In-memory sources never call it.
+        wants_items: False for a list that is sent only for its `resourceVersion`. Its items never reach the cache, so
+            they must not change the quarantine either.
     """
 
     on_progress: Callable[[], None] = lambda: None
     on_connection: Callable[[int], None] = lambda _others: None
+    wants_items: bool = True
 
 
 # The listener is wrapped in a list that `reported_to` empties on exit. A pooled connection keeps a copy of the context,
@@ -48,3 +51,8 @@ def reported_to(new: Listener) -> Iterator[None]:
         current.clear()
         # Not `reset`, which raises if the garbage collector closes an abandoned task in another context.
         _listener.set(before)
+
+
+def version_only() -> AbstractContextManager[None]:
+    """Tell the sources that the items of the lists inside the `with` block will be discarded."""
+    return reported_to(evolve(listener(), wants_items=False))

@@ -77,8 +77,8 @@ class FakeListerWatcher:
         resource: Resource,
         *,
         namespace: str | None = None,
-        label_selector: str = "",
-        field_selector: str = "",
+        label_selector: str | None = "",
+        field_selector: str | None = "",
         bookmark_period: float | None = None,
         cluster: FakeCluster | None = None,
         now: Callable[[], datetime] = loop_now,
@@ -86,8 +86,8 @@ class FakeListerWatcher:
         require_namespace(namespace)
         self._resource = resource
         self._namespace = namespace
-        self._labels = compile_label_selector(label_selector)
-        self._fields = compile_field_selector(field_selector)
+        self._labels = compile_label_selector(label_selector or "")
+        self._fields = compile_field_selector(field_selector or "")
         self._bookmark_period = bookmark_period
         self.cluster = FakeCluster([resource], now=now) if cluster is None else cluster
         self.calls: builtins.list[Call] = []

@@ -17,11 +17,13 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
 from informer import (
+    ApiListerWatcher,
     IncompleteError,
     InformerError,
     InformerFactory,
     InformerOptions,
     KubeObject,
+    ListOptions,
     NotFollowedError,
     NotFoundError,
     NotSyncedError,
@@ -601,3 +603,60 @@ async def test_version_of_a_removed_namespace(factory: InformerFactory) -> None:
     await informer.remove_namespace("a")
     with pytest.raises(InformerError, match="has ended"):
         await waiting
+
+
+@pytest.mark.parametrize(
+    ("invalid", "valid", "state"), [("de", "", "failing"), ("dde", "", "failing"), ("dd", "e", "live")]
+)
+async def test_invalid_objects_count_across_namespaces(
+    server: FakeApiServer, factory: InformerFactory, invalid: str, valid: str, state: str
+) -> None:
+    """When namespaces have only invalid objects, it should report the health of a cluster-wide informer."""
+    for namespace in "abc":
+        server.delete(WIDGETS, f"{namespace}1", namespace=namespace)
+    for number, namespace in enumerate(invalid + valid):
+        server.create(WIDGETS, widget(namespace, f"w{number}", timeout="1m" if namespace in valid else "1"))
+    several = factory.informer(WIDGETS, namespace=["d", "e"], checks=[TIMEOUT_CHECK])
+    whole = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK])
+    await factory.wait_for_sync(timeout=10)
+    assert several.health.state == whole.health.state == state
+    assert str(several.health.last_error).endswith(str(whole.health.last_error))
+
+
+async def test_invalid_objects_are_not_blamed_on_a_past_outage(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When all objects become invalid after an outage has ended, it should give them as the reason."""
+    server.faults.add(match("list"), faults.status_answer(500, "", "outage"))
+    informer = factory.informer(WIDGETS, checks=[TIMEOUT_CHECK])
+    await informer.wait_for_sync(timeout=60)
+    for namespace in "abc":
+        server.patch(WIDGETS, f"{namespace}1", {"spec": {"timeout": "1"}}, namespace=namespace)
+    await asyncio.sleep(5)
+    assert "all 3 objects" in readiness(informer)[1]
+
+
+async def test_wait_until_rejects_another_namespace(factory: InformerFactory) -> None:
+    """When the key is outside the informer's only namespace, it should raise instead of reporting a deletion."""
+    with pytest.raises(NotFollowedError, match="does not follow 'b'"):
+        await factory.informer(WIDGETS, namespace="a").wait_until("b/b1", lambda obj: obj is None)
+
+
+@pytest.mark.parametrize(
+    ("namespace", "labels", "expected"),
+    [("a", "", True), ("a", "x=y", None), (["b", "a"], "x=y", None), ("b", "x=y", False)],
+)
+async def test_a_scale_is_not_rejected_for_its_labels(
+    server: FakeApiServer, factory: InformerFactory, namespace: Any, labels: str, expected: bool | None
+) -> None:
+    """When `selects` is given a Scale, which has no labels, it should leave only the label selector undecided."""
+    server.patch(WIDGETS, "a1", {"metadata": {"labels": {"x": "y"}}}, namespace="a")
+    informer = factory.informer(WIDGETS, namespace=namespace, label_selector=labels)
+    await informer.wait_for_sync(timeout=10)
+    assert informer.selects({"kind": "Scale", **widget("a", "a1")}) is expected
+
+
+async def test_none_means_no_selector(server: FakeApiServer, factory: InformerFactory) -> None:
+    """When the selectors are None, it should select the objects of all namespaces."""
+    assert factory.informer(WIDGETS, label_selector=None, field_selector=None) is factory.informer(WIDGETS)
+    async with server.api_client() as api:
+        source = ApiListerWatcher(api, WIDGETS, label_selector=None, field_selector=None)
+        assert len((await source.list(ListOptions())).items) == 3
