@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from eviction import Requeue
-from informer import ApiError
+from informer import ApiError, Resource
 from informer.controller import RetryError
 from informer.testing import faults, match
 from tests.controller.operating import (
@@ -248,3 +248,23 @@ async def test_what_shared_fields_entitle_to(server):
         await step(applying(shared=True))
         with pytest.raises(ValueError, match="has not made it"):
             await step(applying(adopt=False))
+
+
+@pytest.mark.parametrize("verb", ["get_or_create", "patch_object"])
+async def test_a_skipped_write_returns_the_kind(server, verb):
+    """When a write to a listed object of a built-in kind is skipped, it should return `kind` and `apiVersion`."""
+    server.create(CONFIG_MAPS, THEIRS)
+    arguments = [THEIRS] if verb == "get_or_create" else ["c", {"data": THEIRS["data"]}]
+    found = await once(server, lambda _, context: getattr(context, verb)(CONFIG_MAPS, *arguments), owning())
+    assert (found["apiVersion"], found["kind"], writes(server)) == ("v1", "ConfigMap", [])
+
+
+async def test_a_skipped_patch_needs_no_discovery(server):
+    """When the kind is unknown and discovery is forbidden, it should still skip a patch without an error."""
+    server.create(CONFIG_MAPS, THEIRS)
+    resource = Resource("", "v1", "configmaps")
+    async with stepping(server, owning(resource)) as step:
+        forbidden = faults.status_answer(403, "Forbidden", "no discovery")
+        server.faults.add(match(when=lambda request: not request.plural), forbidden, times=None)
+        found = await step(lambda context: context.patch_object(resource, "c", {"data": THEIRS["data"]}))
+    assert (found["data"], found.get("kind")) == (THEIRS["data"], None)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from informer.client.discovery import Discovery
 from informer.client.lister_watcher import CallsApi
-from informer.core.errors import not_served
+from informer.codec.json_equality import canonical_json
+from informer.core.errors import ApiError, not_served
+from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 
 
@@ -31,6 +33,21 @@ class KindLookup:
                 raise not_served(f"the server has no {resource}", reason="NotFound")
             self._kinds[resource] = kind
         return self._kinds[resource]
+
+    async def with_type_meta(self, resource: Resource, obj: KubeObject) -> KubeObject:
+        """Add `apiVersion` and `kind`, which the LIST items of built-in kinds lack (kubernetes#3030).
+
+        A skipped write returns such an item from a cache, and callers build owner references from the result.
+        """
+        if obj.get("kind"):
+            return obj
+        try:
+            kind = await self(resource)
+        except ApiError as error:
+            if error.status != 403:
+                raise
+            return obj  # a patch does not require permission to use discovery
+        return KubeObject.parse(canonical_json(obj.to_dict() | {"apiVersion": resource.api_version, "kind": kind}))
 
     async def is_served(self, resource: Resource, api_version: str) -> bool:
         """Return whether the server currently serves a resource in the given API version."""
