@@ -4,6 +4,7 @@ import asyncio
 import base64
 import math
 import pickle
+from functools import partialmethod
 from itertools import pairwise
 
 import pytest
@@ -28,7 +29,8 @@ RELEASED_PICKLE = base64.b64decode(
 @pytest.fixture
 def jitter(monkeypatch):
     """Returns a function that fixes the jitter of all reflectors at a fraction between 0 and 1."""
-    return lambda fraction: monkeypatch.setitem(Reflector.__init__.__kwdefaults__, "rng", lambda: fraction)
+    original = Reflector.__init__
+    return lambda fraction: monkeypatch.setattr(Reflector, "__init__", partialmethod(original, rng=lambda: fraction))
 
 
 async def delays(options, errors, verb="list"):
