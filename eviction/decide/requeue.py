@@ -92,7 +92,7 @@ def soonest(*items: Requeue | None) -> Requeue:
     for item in given:
         if not isinstance(item, Requeue):
             raise TypeError(
-                f"the arguments of soonest() must be Requeue values or None, not {item!r};"
+                f"the arguments of soonest() must be Requeue values or None, not {type(item).__name__};"
                 " convert a number with Requeue.after(seconds)"
             )
     return Requeue(

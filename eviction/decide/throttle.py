@@ -177,7 +177,7 @@ class Permit:
         """
         if not isinstance(refusal, Refusal):
             raise TypeError(
-                f"the argument of Permit.refused() must be a Refusal, not {refusal!r};"
+                f"the argument of Permit.refused() must be a Refusal, not {type(refusal).__name__};"
                 " for an exception, write permit.refused(classify_refusal(error))"
             )
         if refusal.blocks:

@@ -9,6 +9,8 @@ from typing import Self
 
 from attrs import field, frozen
 
+from informer.core.arguments import describe_argument
+
 _HASHES = 1 << 64
 _FNV_OFFSET = 0xCBF29CE484222325
 _FNV_PRIME = 0x100000001B3
@@ -103,4 +105,6 @@ class Shard:
 def require_shard(value: object) -> None:
     """Raise a TypeError that shows what to write instead, unless the value is a `Shard` or None."""
     if value is not None and not isinstance(value, Shard):
-        raise TypeError(f"shard must be a Shard, not {value!r}; for the first of three shards, write shard=Shard(0, 3)")
+        raise TypeError(
+            f"shard must be a Shard, not {describe_argument(value)}; for the first of three shards, write shard=Shard(0, 3)"
+        )

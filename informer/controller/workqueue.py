@@ -38,6 +38,7 @@ from attrs import field, frozen
 from eviction import Requeue
 from informer.controller.failures import retry_delay
 from informer.core._aio import TimeSlice
+from informer.core.arguments import describe_argument
 
 K = TypeVar("K", bound=Hashable)
 
@@ -247,7 +248,9 @@ class WorkQueue(Generic[K]):
             if result is not None and result.delay is not None:
                 entry.request(now + max(result.delay, self._backoff.initial), item.priority)
         else:
-            raise TypeError(f"the result of {item.key!r} must be a Requeue, an exception or None, not {result!r}")
+            raise TypeError(
+                f"the result of {item.key!r} must be a Requeue, an exception or None, not {describe_argument(result)}"
+            )
         return self._release(entry, now)
 
     def postpone(self, item: WorkItem[K], seconds: float, /) -> None:

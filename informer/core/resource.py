@@ -8,6 +8,8 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
+from informer.core.arguments import describe_argument
+
 # The built-in kinds by API group, including those of alpha and removed versions. A star marks a cluster-scoped kind.
 _BUILT_IN = {
     "": "Binding *ComponentStatus ConfigMap Endpoints Event LimitRange *Namespace *Node *PersistentVolume "
@@ -63,7 +65,7 @@ def require_resource(value: object) -> None:
     """Raise a TypeError that shows what to write instead, unless the value is a `Resource`."""
     if not isinstance(value, Resource):
         raise TypeError(
-            f"resource must be a Resource, not {value!r}; to create one from a name, use Resource.parse('pods.v1')"
+            f"resource must be a Resource, not {describe_argument(value)}; to create one from a name, use Resource.parse('pods.v1')"
         )
 
 
@@ -82,7 +84,9 @@ def require_namespace(value: object) -> None:
         " (docs/howto/namespaces.md)"
     )
     if value is not None and not isinstance(value, str):
-        raise TypeError(f"namespace must be the name of one namespace, or None for all, not {value!r:.200}; {several}")
+        raise TypeError(
+            f"namespace must be the name of one namespace, or None for all, not {describe_argument(value)}; {several}"
+        )
     if value and not _LABEL.fullmatch(value):
         raise ValueError(
             f"namespace {value!r:.200} is not a valid namespace name (at most 63 lower-case letters, digits and '-'),"

@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
+from informer.core.arguments import describe_argument
+
 LabelMatcher: TypeAlias = Callable[[Mapping[str, str]], bool]
 FieldMatcher: TypeAlias = Callable[[Mapping[str, Any]], bool]
 
@@ -80,7 +82,7 @@ def require_selector(name: str, value: object) -> str:
     hint = "for example, 'app=web,tier!=cache'"
     if isinstance(value, Mapping) and value and all(isinstance(part, str) for pair in value.items() for part in pair):
         hint = f"write {','.join(f'{key}={text}' for key, text in value.items())!r}"
-    raise TypeError(f"{name} must be a string in kubectl's syntax, not {value!r:.200}; {hint}")
+    raise TypeError(f"{name} must be a string in kubectl's syntax, not {describe_argument(value)}; {hint}")
 
 
 class _Labels:

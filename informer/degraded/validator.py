@@ -8,6 +8,7 @@ from functools import partial
 
 from informer.checks.field_checks import Check, FieldCheck, MisspeltPaths, as_checks
 from informer.codec.fields import Projection
+from informer.core.arguments import describe_argument
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject
 from informer.core.problems import Problem
@@ -135,7 +136,9 @@ def _bounded(problems: Sequence[Problem]) -> Sequence[Problem]:
 def _refuse_coroutine_function(function: object, role: str) -> None:
     if not callable(function):
         example = "checks.duration('spec.timeout')" if role == "check" else "KubeObject.to_dict"
-        raise TypeError(f"{role} must be a function that takes an object, such as {example}, not {function!r}")
+        raise TypeError(
+            f"{role} must be a function that takes an object, such as {example}, not {describe_argument(function)}"
+        )
     if is_asynchronous(function):
         raise TypeError(
             f"{role} {_name(function)!r} must be a synchronous function, not a coroutine function, because objects are"

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
+from informer.core.arguments import describe_argument
 from informer.core.errors import ApiError, InformerError, SyncError
 from informer.core.functions import is_asynchronous
 from informer.core.tasks import create_task
@@ -120,7 +121,7 @@ async def for_version(scope: Scope[T], resource_version: str, timeout: float) ->
     if not isinstance(resource_version, str) or not is_decimal(resource_version):
         raise ValueError(
             "the resource version must be a string of decimal digits so that it can be compared,"
-            f" not {resource_version!r}"
+            f" not {describe_argument(resource_version)}"
         )
     wanted = int(resource_version)
     try:
@@ -144,7 +145,9 @@ async def for_object(
     """
     if scope.source.resource.namespaced != ("/" in key):
         wanted = "namespace/name" if scope.source.resource.namespaced else "name"
-        raise ValueError(f"{key!r} is not a valid key for {scope.source.resource}; use {wanted!r}, or obj.key")
+        raise ValueError(
+            f"{describe_argument(key)} is not a valid key for {scope.source.resource}; use {wanted!r}, or obj.key"
+        )
     if is_asynchronous(predicate):  # the coroutine that it returns would always be truthy
         raise TypeError("the predicate of wait_until() must be a synchronous function (def, not async def)")
     cache, found = scope.cache, False

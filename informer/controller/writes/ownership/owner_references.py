@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 from informer.controller.failures import DeletedError
 from informer.controller.writes.managed_fields import is_partial
 from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
+from informer.core.arguments import describe_argument
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.quarantined import QuarantinedObject
@@ -59,9 +60,11 @@ def identity(reference: Reference) -> tuple[str, str, str, str]:
         ValueError: The reference lacks one of them.
     """
     if not isinstance(reference, Mapping) or not all(map(reference.get, ("apiVersion", "kind", "name", "uid"))):
-        raise ValueError(
-            f"an owner reference must be a dict with apiVersion, kind, name and uid, not {reference!r:.200}"
+        # The owner itself may have been passed, and may be a Secret.
+        given = (
+            f"one with the keys {list(reference)}" if isinstance(reference, Mapping) else describe_argument(reference)
         )
+        raise ValueError(f"an owner reference must be a dict with apiVersion, kind, name and uid, not {given}")
     return reference["apiVersion"].rpartition("/")[0], reference["kind"].lower(), reference["name"], reference["uid"]
 
 
