@@ -22,7 +22,7 @@ from typing import Final
 from attrs import evolve, frozen
 
 from eviction.decide.deadline import Deadline
-from eviction.decide.requeue import Requeue, soonest
+from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 
 # With the default clock, ignore elapsed times up to this many seconds. A short pass then returns a delay exactly as it
@@ -85,7 +85,9 @@ class PassResults:
 
         Args:
             source: What identifies this part, such as the name of a node.
-            deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that.
+            deadline: The deadline of this part. Its requeue is shortened so that it is due no later than that. If the
+                block reports nothing, for example because `continue` leaves it, the part is requeued at the deadline,
+                unless the deadline had expired before the block began.
         """
         return _Part(self, source, deadline)
 
@@ -100,7 +102,12 @@ class PassResults:
         Raises:
             TypeError: `requeue` is neither a `Requeue` nor None.
         """
-        wanted = soonest(requeue)
+        wanted = Requeue.DONE if requeue is None else requeue
+        if not isinstance(wanted, Requeue):
+            raise TypeError(
+                f"requeue must be a Requeue or None, not {type(requeue).__name__};"
+                " convert a number with Requeue.after(seconds)"
+            )
         self._reports.append(_Report(source, wanted if deadline is None else deadline.clamp(wanted), self._clock()))
 
     @property
@@ -129,6 +136,12 @@ class PassResults:
         """
         if kept := [error for errors in self._errors.values() for error in errors]:
             raise ExceptionGroup(f"{len(self._errors)} part(s) of the pass failed", kept)
+
+    def _began(self, source: Hashable, deadline: Deadline | None) -> None:
+        # Record the deadline now, because the block may end without a report. Leave out an expired deadline, or a
+        # controller that skips the parts that have timed out would be requeued immediately for ever.
+        if deadline is not None and not deadline.expired:
+            self._reports.append(_Report(source, deadline.clamp(Requeue.DONE), self._clock()))
 
     def _failed(self, source: Hashable, error: Exception, deadline: Deadline | None) -> None:
         self._errors.setdefault(source, []).append(error)
@@ -194,6 +207,7 @@ class _Part:
     deadline: Deadline | None
 
     def __enter__(self) -> Callable[[Requeue | None], None]:
+        self.results._began(self.source, self.deadline)  # noqa: SLF001 - _Part is a helper of PassResults
         return lambda requeue: self.results.add(self.source, requeue, deadline=self.deadline)
 
     def __exit__(self, et: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None, /) -> bool:

@@ -221,3 +221,29 @@ def test_bad_bounds_are_named(bounds: dict[str, Any]) -> None:
     """When a bound makes no sense, it should be refused by name."""
     with pytest.raises(ValueError, match=r"floor|ceiling"):
         PassResults(**bounds)
+
+
+@pytest.mark.parametrize(("block_seconds", "expected"), [(0, 10), (8, 2), (25, 0)])
+def test_a_part_without_a_report_is_requeued_at_its_deadline(clock, block_seconds, expected) -> None:
+    """When a block ends without a report, it should be requeued at its deadline, or now if that expired in the block."""
+    results = PassResults(floor=5, clock=clock)
+    with results.collect("a", deadline=Deadline.since(START, 10, now=START, clock=clock)):
+        clock.advance(block_seconds)
+    assert (results.requeue, results.source) == (Requeue.after(expected), "a")
+
+
+def test_a_skipped_part_without_an_upcoming_deadline_is_not_requeued(clock) -> None:
+    """When a block reports nothing and its deadline is absent, unlimited or expired, it should not be requeued."""
+    expired = Deadline.since(START, 10, now=START, clock=clock)
+    results = PassResults(clock=clock)
+    clock.advance(10)
+    for deadline in (None, Deadline(), expired):
+        with results.collect("a", deadline=deadline):
+            continue
+    assert results.requeue == Requeue.DONE
+
+
+def test_a_number_in_place_of_a_requeue_names_the_argument() -> None:
+    """When a number is reported, it should raise an error that names the argument and the fix."""
+    with pytest.raises(TypeError, match=r"^requeue must be a Requeue or None, not int; .*Requeue\.after\(seconds\)"):
+        PassResults().add("a", 30)  # type: ignore[arg-type]  # the mistake under test
