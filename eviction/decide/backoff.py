@@ -123,11 +123,11 @@ class OverloadPause:
         if started > self._extended_at:
             self._streak += 1
             self._extended_at = now
+            self.refusal = refusal
         wait = requested_wait(refusal)
         if wait is None:
             wait = min(2.0 ** min(self._streak - 1, 60), MAX_OVERLOAD_SECONDS)
         self.until = max(self.until, now + wait)
-        self.refusal = refusal
 
     def answered(self, *, started: float) -> None:
         """Reset the overload backoff to one second, because an attempt that began at `started` got a normal response.

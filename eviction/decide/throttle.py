@@ -35,12 +35,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence, Set
 from types import TracebackType
-from typing import Final, Literal, Self, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, cast
 
 from attrs import define, field, frozen
 from msgspec import Struct
 
-from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human
+from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human, requested_wait
 from eviction.decide.refusal import Refusal, RefusalKind
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
@@ -57,6 +57,10 @@ _TICK: Final = 1e-6
 # With the throttle turned off (`interval=0`), a rejected key is requeued after this many seconds. An immediate requeue
 # would cause a hot loop.
 _UNTHROTTLED: Final = 1.0
+
+# Remember a rejected key for at least this many seconds after its delay ends. A controller's passes can be many
+# intervals apart, and `blocked_for` would restart if the key were dropped between two of them.
+_BLOCKED_MEMORY_SECONDS: Final = 600.0
 
 _TWICE: Final = (1, 2)
 
@@ -77,6 +81,7 @@ class Denied:
             server is overloaded, so every key waits.
         retry_in: Seconds until the key should be requested again.
         refusal: The key's most recent rejection. Use it to keep a status condition stable between two attempts.
+            During an overload, a key without a rejection of its own shows the rejection that caused the pause.
         blocked_for: Seconds since the first of the key's consecutive rejections.
     """
 
@@ -93,6 +98,17 @@ class Denied:
     def requeue(self) -> Requeue:
         """`retry_in` as a `Requeue`."""
         return Requeue.after(self.retry_in)
+
+    if not TYPE_CHECKING:  # Type checkers must not see these methods, or they would accept `with` on a Denied.
+
+        def __enter__(self) -> None:
+            raise TypeError(
+                f"`with` requires a Permit, but acquire() returned a Denied because {self.key!r} has to wait;"
+                " check `if permit:` before `with permit:`"
+            )
+
+        def __exit__(self, *_exc_info: object) -> None:
+            """Do nothing. Python calls `__enter__` only if this method exists too."""
 
 
 # Not frozen, because that would triple the cost of `acquire`. There is no public attribute to set anyway.
@@ -202,7 +218,8 @@ class EvictionThrottle:
     and interval, on the very API server that the throttle protects. It would also depend on the replicas' clocks
     agreeing, and could outlive the drain. Only the start time of a drain needs to be persisted; see `Deadline`.
 
-    A key that is no longer requested is dropped some time after its delay ends. `prune` drops such keys immediately.
+    A rejected key is remembered for at least ten minutes after its delay ends, and is dropped some time later unless
+    it is requested again. `forget` and `prune` drop keys immediately.
 
     Args:
         interval: Seconds between a rejection and the next attempt. 0 turns the throttle off. The default is not 0,
@@ -239,6 +256,7 @@ class EvictionThrottle:
             rng=rng,
         )
         self._memory = self._policy.memory
+        self._blocked_memory = max(self._memory, _BLOCKED_MEMORY_SECONDS)
         self._reserved = max(RESERVATION, self._policy.interval)
         self._clock = clock
         self._lock = threading.Lock()
@@ -314,7 +332,7 @@ class EvictionThrottle:
             if entry is not None and entry.state == "interval":
                 # Never move `due` into the past. The entry could then be dropped as expired, and lose its count of
                 # attempts.
-                entry.due = min(entry.due, max(entry.since + gap, self._now()))
+                entry.due = min(entry.due, max(entry.since + gap, entry.not_before, self._now()))
 
     def forget(self, key: Hashable, /) -> None:
         """Drop the key's delay and its count of attempts, unless an attempt for the key is in flight."""
@@ -395,12 +413,14 @@ class EvictionThrottle:
                     return
                 # The earlier rejection needed a person, so its delay was long. This rejection is temporary, so drop
                 # that delay.
-                entry.due = now
+                entry.due = entry.not_before = now
             state: Reason = "overload"
             wait = self._pause.until - now
             if not overloaded:
                 wait, by_server = self._policy.wait_after(refusal, entry.attempts)
                 state = "retry-after" if by_server else "interval"
+            if (requested := requested_wait(refusal)) is not None:
+                entry.not_before = max(entry.not_before, now + requested)
             if now + wait > entry.due:
                 entry.due, entry.state = now + wait, state
             entry.refusal = refusal
@@ -434,8 +454,9 @@ class EvictionThrottle:
         pause = self._pause.until - now
         if pause <= _TICK or (own is not None and own.retry_in >= pause):
             return own
-        refusal = self._pause.refusal if own is None or own.refusal is None else own.refusal
-        return Denied(key, "overload", pause, refusal, 0.0 if own is None else own.blocked_for)
+        if entry is None:
+            return Denied(key, "overload", pause, self._pause.refusal)
+        return Denied(key, "overload", pause, entry.refusal or self._pause.refusal, entry.blocked_for(now))
 
     def _waiting(self, entry: _Entry, now: float) -> Denied | None:
         left = entry.due - now
@@ -448,8 +469,7 @@ class EvictionThrottle:
                 # The permit's result was never reported. Count it as an attempt that was made when the permit was
                 # issued.
                 reason = "interval"
-        blocked_for = 0.0 if entry.blocked_since is None else now - entry.blocked_since
-        return Denied(entry.key, reason, left, entry.refusal, blocked_for)
+        return Denied(entry.key, reason, left, entry.refusal, entry.blocked_for(now))
 
     @staticmethod
     def _in_flight(entry: _Entry, now: float) -> bool:
@@ -464,7 +484,8 @@ class EvictionThrottle:
                 return
             entry = queue.popleft()
             if entry.state != "void":
-                if now > entry.due + self._memory:
+                memory = self._memory if entry.blocked_since is None else self._blocked_memory
+                if now > entry.due + memory:
                     self._remove(entry)
                 else:
                     queue.append(entry)
@@ -504,3 +525,8 @@ class _Entry(Struct, gc=False, eq=False):
     attempts: int = 0  # Consecutive rejected attempts.
     refusal: Refusal | None = None
     blocked_since: float | None = None
+    not_before: float = float("-inf")  # When the server's Retry-After ends. `release` never moves `due` before this.
+
+    def blocked_for(self, now: float) -> float:
+        """Return the seconds since the first of the key's consecutive rejections, or 0 if there is none."""
+        return 0.0 if self.blocked_since is None else now - self.blocked_since

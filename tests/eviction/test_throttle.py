@@ -483,6 +483,26 @@ def test_acquire_costs_the_same_for_ten_keys_and_for_a_hundred_thousand() -> Non
     assert work[10] <= 6_000
 
 
+@pytest.mark.parametrize("pass_seconds", [15, 600])
+@pytest.mark.parametrize("options", [{}, {"max_interval": 5}, {"factor": 2, "max_interval": 5}])
+def test_blocked_for_keeps_counting_between_slow_passes(clock, options, pass_seconds) -> None:
+    """When passes are several intervals apart, it should still count each block from its first rejection."""
+    throttle = EvictionThrottle(5, clock=clock, **options)
+    for _ in range(20):
+        clock.advance(pass_seconds)
+        block(throttle, "n1")
+        block(throttle, "n2")
+    assert [entry.blocked_for for entry in throttle.snapshot()] == [19 * pass_seconds] * 2
+
+
+def test_rejected_keys_are_dropped_once_they_are_abandoned(throttle, clock) -> None:
+    """When each key is rejected once and never requested again, it should keep only the recent keys."""
+    for number in range(1000):
+        block(throttle, number)
+        clock.advance(60)
+    assert len(throttle._entries) < 25
+
+
 # ---------------------------------------------------------------- time
 
 
@@ -685,6 +705,14 @@ def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThro
     assert (answer.reason, answer.retry_in, answer.refusal) == ("overload", 20, BLOCKED)
 
 
+def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle, clock) -> None:
+    """When an overload outlasts a key's own delay, it should still report that key's rejection and blocked time."""
+    block(throttle, "n1")
+    block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 60))
+    clock.advance(40)
+    assert denied(throttle, "n1") == Denied("n1", "overload", 20, BLOCKED, 40)
+
+
 # ---------------------------------------------------------------- release
 
 
@@ -720,6 +748,27 @@ def test_release_of_an_attempt_in_flight_or_an_unknown_key_does_nothing(throttle
     take(throttle, "n1")
     throttle.release("n1", min_gap=0)
     assert denied(throttle, "n1").reason == "in flight"
+
+
+@pytest.mark.parametrize(
+    ("rejections", "expected"),
+    [
+        ([refusal(RefusalKind.BUDGET, 20)], 20),
+        ([refusal(RefusalKind.BUDGET, 30)], 30),
+        ([refusal(RefusalKind.FORBIDDEN, 20)], 20),
+        ([refusal(RefusalKind.BUDGET, 20), refusal(RefusalKind.BUDGET, 5), BLOCKED], 20),
+        ([refusal(RefusalKind.BUDGET_NOT_OBSERVED, 10), BLOCKED], 10),
+        ([refusal(RefusalKind.FORBIDDEN, 20), BLOCKED], 1),  # The temporary rejection replaces the permanent one.
+    ],
+)
+def test_release_honors_a_retry_after_within_the_interval(throttle, rejections, expected) -> None:
+    """When a key is released, it should still wait for the longest Retry-After, in whatever order that was reported."""
+    for key, ordered in enumerate(itertools.permutations(rejections)):
+        with take(throttle, key) as permit:
+            for rejection in ordered:
+                permit.refused(rejection)
+        throttle.release(key)
+        assert denied(throttle, key).retry_in == expected
 
 
 # ---------------------------------------------------------------- off, and bad input
@@ -768,3 +817,10 @@ def test_the_snapshot_is_sorted(throttle: EvictionThrottle) -> None:
     for key in ["n3", ("n1", "uid"), "n2", 7]:
         block(throttle, key)
     assert [str(entry.key) for entry in throttle.snapshot()] == sorted(["n3", "('n1', 'uid')", "n2", "7"])
+
+
+def test_with_on_a_denied_explains_the_missing_check(throttle) -> None:
+    """When a `Denied` is used in a `with` statement, it should raise a TypeError that shows the missing check."""
+    block(throttle, "n1")
+    with pytest.raises(TypeError, match=r"'n1' has to wait.*`if permit:`"), throttle.acquire("n1"):
+        pytest.fail("the block must not run")
