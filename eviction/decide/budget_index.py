@@ -167,6 +167,8 @@ class BudgetIndex:
     def set(self, budget: Any, updated: Any = None, /, *, api_version: str | None = None) -> None:
         """Record a new or changed PDB, and release as many waiting keys as it allows disruptions, oldest first.
 
+        A key that waits for an unready pod is also released if the PDB no longer protects such pods.
+
         This method can be used as an informer's `on_add(new)` and `on_update(old, new)` handler.
 
         Args:
@@ -461,6 +463,8 @@ class BudgetIndex:
         # The PDB no longer selects the pod. That frees the pod only if it was waiting for this very PDB.
         if selects is False:
             return registered and self._verdict(pod, since)[0] == "allowed"
+        if selects and budget.spares(pod):  # The eviction of this unready pod uses up no disruption.
+            return self._verdict(pod, since)[0] == "allowed"
         if budget.released >= (budget.headroom or 0) or (selects and self._verdict(pod, since)[0] != "allowed"):
             return False
         budget.released += 1

@@ -13,7 +13,7 @@ from attrs import evolve, frozen
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
-from eviction.decide.refusal import BUDGET_KINDS, Refusal, RefusalKind, describe_refusal, unready_hint
+from eviction.decide.refusal import BUDGET_KINDS, UNANSWERED, Refusal, RefusalKind, describe_refusal, unready_hint
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
 from eviction.decide.throttle import Denied, EvictionThrottle, Permit
@@ -91,7 +91,8 @@ class NodeResult:
     def message(self) -> str:
         """A description of the pods that block the node, for a status condition, or an empty string if there are none.
 
-        While the throttle delays the node, this repeats the message of the last attempt.
+        While the throttle delays the node, this repeats the message of the last attempt. If the node waits only because
+        another node's eviction met an overloaded API server, the message reports that overload.
         """
         if self.denied is not None:
             return "" if self.denied.refusal is None else self.denied.refusal.message
@@ -294,13 +295,18 @@ class _Attempt:
             for pod, result in answers.items():
                 if result.outcome in (Outcome.EVICTED, Outcome.REFUSED):
                     budgets.learn_answer(pod, result.refusal, since=mark)
-            if self.deadline.expired or all(result.outcome is Outcome.REFUSED for result in answers.values()):
+            if self.deadline.expired or all(_holds_back_skipped_pods(result) for result in answers.values()):
                 break
             # Predict again for the skipped pods. A successful eviction may show that a PDB allows more than its cached
-            # status says, and a pod that was already deleted used up no disruption.
+            # status says, and a pod that was already deleted or that admission control denied used up no disruption.
             predicted = budgets.predict_refusals(predicted, since=started)
         results |= {pod: EvictResult(pod, Outcome.REFUSED, refusal) for pod, refusal in predicted.items()}
         return predicted, results
+
+
+def _holds_back_skipped_pods(result: EvictResult) -> bool:
+    """Return whether the other pods of this pod's PDB would fare no better: the PDB blocks, or the server is failing."""
+    return result.refusal is not None and result.refusal.kind in BUDGET_KINDS | UNANSWERED
 
 
 def _answer(permit: Permit, result: NodeResult) -> None:
@@ -309,7 +315,11 @@ def _answer(permit: Permit, result: NodeResult) -> None:
         permit.succeeded()
         return
     for refusal in blocked.values():
-        permit.refused(refusal)
+        if refusal.kind is RefusalKind.OVERLOADED:
+            # The first report of an overload becomes the message of the other nodes, which it pauses.
+            permit.refused(evolve(refusal, message=describe_refusal(refusal)))
+        else:
+            permit.refused(refusal)
     # The throttle remembers the last rejection that is reported. Report the most relevant one again, with the message
     # for the whole node, so that `NodeResult.message` stays the same until the next attempt.
     rank = list(RefusalKind)

@@ -26,6 +26,7 @@ from informer.testing.eviction import BETA_BUDGETS, BUDGETS, PODS, FakeEvictions
 from informer.testing.eviction import budget as fake_budget
 
 from .evicting import BLOCKED, GONE, Clock, FakeApi, by_budget
+from .evicting import status as error_response
 
 WEB = {"app": "web"}
 
@@ -456,6 +457,24 @@ def test_wake_may_call_back_and_news_may_come_from_threads(world: World) -> None
     assert seen == ["allowed"]
 
 
+@pytest.mark.parametrize(
+    ("changed", "woken"),
+    [
+        (budget(spec={"unhealthyPodEvictionPolicy": "AlwaysAllow"}), ["n1", "n3"]),
+        (budget(spec={"unhealthyPodEvictionPolicy": "AlwaysAllow"}, observedGeneration=2), []),
+        (budget(currentHealthy=2, desiredHealthy=2), ["n1", "n3"]),
+        (budget(allowed=1, currentHealthy=3, desiredHealthy=2), ["n1", "n2", "n3"]),
+    ],
+)
+def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken) -> None:
+    """When a PDB stops protecting unready pods, it should wake their nodes, and keep its disruptions for ready pods."""
+    world.index.set(budget(currentHealthy=1, desiredHealthy=2))
+    for node, is_ready in [("n1", False), ("n2", True), ("n3", False)]:
+        world.block(node, pod(f"web-{node}", ready=is_ready))
+    world.index.set(changed)
+    assert world.take_woken() == woken
+
+
 # ---------------------------------------------------------------- with evict_node
 
 
@@ -556,6 +575,30 @@ async def test_no_answer_is_no_answer_for_the_others(world: World) -> None:
     pods = [pod(f"web-{number}") for number in range(20)]
     await evict_node(api, "n1", pods, throttle=world.throttle, budgets=world.index)
     assert len(api.evictions) == 1
+
+
+WEBHOOK_DENIAL = error_response(400, 'admission webhook "hold.example.com" denied the request: busy')
+POLICY_DENIAL = error_response(422, "ValidatingAdmissionPolicy 'hold' with binding 'hold' denied request")
+
+
+@pytest.mark.parametrize("denial", [WEBHOOK_DENIAL, POLICY_DENIAL], ids=["webhook", "policy"])
+async def test_a_pod_that_admission_holds_leaves_the_disruption_to_the_next(world, denial) -> None:
+    """When a PDB allows one disruption and admission denies the first pod, it should evict exactly one other pod."""
+    api = FakeApi({"web-0": denial})
+    world.index.set(budget(allowed=1))
+    pods = [pod(f"web-{number}") for number in range(3)]
+    result = await evict_node(api, "n1", pods, throttle=world.throttle, budgets=world.index)
+    assert [one.outcome for one in result.results] == ["refused", "evicted", "refused"]
+    assert [name for name, _ in api.evictions] == ["web-0", "web-1"]
+
+
+async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
+    """When a PDB allows no disruption and a webhook denies the probe, it should not try the other pods."""
+    api = FakeApi({"web-0": WEBHOOK_DENIAL})
+    world.index.set(budget())
+    world.clock.advance(31)
+    await evict_node(api, "n1", [pod("web-0"), pod("web-1")], throttle=world.throttle, budgets=world.index)
+    assert [name for name, _ in api.evictions] == ["web-0"]
 
 
 # ---------------------------------------------------------------- fed by an informer

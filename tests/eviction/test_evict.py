@@ -438,3 +438,16 @@ def test_the_condition_text_is_short_and_stable() -> None:
     assert text.endswith("default/web-4 (disruption budget web allows no disruption), and 3 more")
     webhook = EvictResult(pod("vm"), Outcome.REFUSED, Refusal(K.WEBHOOK_WAIT, "evacuating"))
     assert "webhook-wait: evacuating" in NodeResult("n1", Requeue.DONE, (webhook,), None).message
+
+
+@pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, by_budget()], ids=["evicted", "overload", "budget"])
+async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throttle, other_response) -> None:
+    """When one node's eviction meets an overload, it should name that node's pods only in that node's message."""
+    api = FakeApi({"web-0": OVERLOAD, "web-1": other_response})
+    pods = [pod("web-0"), pod("web-1")]
+    first = await evict_node(api, "n1", pods, throttle=throttle)
+    paused = await evict_node(api, "n2", [pod("db-0")], throttle=throttle)
+    repeated = await evict_node(api, "n1", pods, throttle=throttle)
+    assert paused.message == "the API server is overloaded"
+    assert "default/web-0" in first.message
+    assert repeated.message == first.message
