@@ -1,7 +1,7 @@
-"""A server that answers anything at all for a while and then behaves: the cache must follow, and `health` must not pretend.
+"""A server sends arbitrary responses and then recovers. The cache must catch up, and `health` must be accurate.
 
-It never lies in a well-formed way (a lost event, an empty list that should not be) unless a `relist_period` is set, since nothing but
-a LIST can find that. `INFORMER_FAULT_EXAMPLES` asks for more worlds than the ordinary tests can afford, and for other ones each time.
+Well-formed but wrong responses, such as a lost event, occur only with a `relist_period`, because only a LIST can
+detect them. Set `INFORMER_FAULT_EXAMPLES` to run that many examples, with a new seed each time.
 """
 
 from __future__ import annotations
@@ -319,9 +319,9 @@ TWO_AND_SILENCE = Act(4000.0, [faults.NoAnswer()], [faults.Cut(after_lines=2, th
 @example(Setting(), [SILENT_MINUTES])
 @example(Setting(bookmarks=None), [TWO_AND_SILENCE])
 @thorough
-def test_any_server(setting: Setting, played: list[Act]) -> None:
-    """When a server answers anything but well-formed lies and then behaves, the cache should equal the server within
-    1,300 s; meanwhile `health` should not say `live` for longer than that over a cache that is wrong.
+def test_cache_recovers_from_arbitrary_responses(setting: Setting, played: list[Act]) -> None:
+    """When a server sends arbitrary errors and malformed responses and then recovers, the cache should match it within
+    1,300 s, and `health` should never report a stale cache as `live` for longer than that.
     """
     run(survive(setting, played))
 
@@ -329,15 +329,15 @@ def test_any_server(setting: Setting, played: list[Act]) -> None:
 @pytest.mark.long
 @given(settings_of(st.sampled_from([60.0, 400.0])), acts(st.one_of(WATCHES, st.just(faults.DropEvents()))))
 @settings(thorough, max_examples=EXAMPLES or 5)
-def test_a_server_that_loses_events(setting: Setting, played: list[Act]) -> None:
-    """When events are lost as well, a `relist_period` should bring the cache back in step."""
+def test_periodic_relist_repairs_lost_events(setting: Setting, played: list[Act]) -> None:
+    """When the server also loses events, `relist_period` should bring the cache up to date again."""
     run(survive(setting, played, honest=False))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("status", [403, 405, 418, 500])
-async def test_a_watch_that_is_refused_for_ever(status: int) -> None:
-    """When WATCH is refused and LIST works, the cache should follow by one LIST each ten minutes, and `health` say why."""
+async def test_rejected_watches_fall_back_to_periodic_lists(status: int) -> None:
+    """When every WATCH is rejected, the informer should list every ten minutes, and `health` should show the error."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as client:
         server.faults.add(lambda one: one.verb == "watch", faults.status_answer(status, "No", "no"), times=None)
         async with SharedInformer(ApiListerWatcher(client, WIDGETS)) as informer:

@@ -1,7 +1,7 @@
-"""Random schedules of every fault the fake server knows: when they are over, everything must be as if they had not been.
+"""Random schedules of all faults that the fake server can inject. Afterwards, the informer must recover completely.
 
-A failing schedule is shrunk and printed as a function that plays it again. `INFORMER_FAULT_EXAMPLES` asks for more examples
-than the ordinary tests can afford, and for other ones each time (`nox -s faults`).
+A failing schedule is shrunk and printed as a function that replays it. Set `INFORMER_FAULT_EXAMPLES` to run that many
+examples, with a new seed each time (`nox -s faults`).
 """
 
 from __future__ import annotations
@@ -212,9 +212,9 @@ UNMARKED = [
 @example(Mode(initial_list="stream", lagging=True), TORN)
 @example(Mode(initial_list="stream", lagging=True), UNMARKED)
 @thorough
-def test_any_schedule(mode: Mode, steps: list[Step]) -> None:
-    """When any faults have come in any order and are over, it should hold exactly what the server has, and have told every
-    handler so, without a request too many and with nothing left behind.
+def test_informer_converges_after_any_fault_schedule(mode: Mode, steps: list[Step]) -> None:
+    """When a random sequence of faults has ended, the cache and every handler should match the server, without excess
+    requests or leaks.
     """
     try:
         run(perform(mode, steps))
@@ -227,8 +227,8 @@ def test_any_schedule(mode: Mode, steps: list[Step]) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
-async def test_every_fault(initial_list: Literal["list", "stream"]) -> None:
-    """When every fault there is has come one after the other, more often than the limiter's burst, it should be as above."""
+async def test_informer_converges_after_every_fault_in_turn(initial_list: Literal["list", "stream"]) -> None:
+    """When each fault recurs beyond the rate limiter's burst, the cache and every handler should still converge."""
     steps = []
     for number, fault in enumerate(sorted(set(FAULTS) - {"deaf"})):
         name = "abcdefgh"[number % 8]
@@ -257,8 +257,8 @@ SCHEDULE = [
 
 
 @pytest.mark.long
-async def test_the_script_plays_the_same() -> None:
-    """When a schedule is printed, the printed function should play the very same schedule when it is pasted."""
+async def test_printed_script_replays_the_same_schedule() -> None:
+    """When a schedule is printed as a function, running it should send requests at the same times."""
     times: list[list[float]] = []
 
     class Watched(Play):
@@ -278,8 +278,8 @@ async def test_the_script_plays_the_same() -> None:
     assert len(times[0]) > 5
 
 
-def test_every_fault_is_used() -> None:
-    """When a step is added to the play, the schedules should draw it."""
+def test_schedules_can_draw_every_step() -> None:
+    """When `Play` has a step method, a strategy for the random schedules should generate it."""
     methods = {name for name in vars(Play) if callable(getattr(Play, name)) and not name.startswith("_")} - {
         "settle",
         "forget",

@@ -1,4 +1,4 @@
-"""F01: a drain timeout without a unit, and what the duration rule takes."""
+"""F01: a drain timeout without a unit, and the values that the duration check accepts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ def bare(name: str, rv: str, timeout: object) -> dict[str, Any]:
     return {"metadata": meta, "spec": {"drainTimeout": timeout}}
 
 
-async def test_f01_a_duration_without_unit_takes_out_one_object_and_not_the_list(world: World) -> None:
+async def test_f01_invalid_duration_quarantines_only_its_object(world: World) -> None:
+    """When one listed object has a duration without a unit, only it should be quarantined, until it is repaired."""
     world.on_list(L("100", [bare("a", "91", "10m"), bare("b", "92", "1"), bare("c", "93", None)]))
     world.on_watch([Wait(60), EV("MODIFIED", W("b", "105", spec={"drainTimeout": "1m"})), End.STALL])
     async with world.follow() as follower:
@@ -57,7 +58,8 @@ async def test_f01_a_duration_without_unit_takes_out_one_object_and_not_the_list
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100"]
 
 
-async def test_f01_the_fix_command_with_a_value_in_it_heals_the_object(world: World) -> None:
+async def test_f01_fix_command_repairs_the_object(world: World) -> None:
+    """When the fix command is applied with a valid value, the object should leave the quarantine."""
     world.server.create(WIDGETS, W("b", "", spec={"drainTimeout": "1", "tier": "kept"}) | {"metadata": {"name": "b"}})
     async with world.follow() as follower:
         (command,) = follower.quarantine["default/b"].fix_commands()
@@ -73,7 +75,8 @@ GOOD = ["0", "300ms", "-1.5h", "+5s", "1h30m", ".5s", "5.s", "1\u00b5s", "1\u03b
 BAD = ["", "1", "1d", "1 h", "h", ".s", "1e3s", "\uff11m", 1, True, []]
 
 
-async def test_f01_the_duration_rule_reads_what_go_reads(world: World) -> None:
+async def test_f01_duration_check_accepts_what_go_accepts(world: World) -> None:
+    """When objects have various durations, exactly those that Go cannot parse should be quarantined."""
     good = [W(f"good-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(GOOD)]
     bad = [W(f"bad-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(BAD)]
     world.on_list(L("9", [*good, *bad]))
@@ -86,10 +89,12 @@ async def test_f01_the_duration_rule_reads_what_go_reads(world: World) -> None:
 
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_f01_table_good(value: str) -> None:
+def test_f01_valid_duration_is_accepted(value: str) -> None:
+    """When Go can parse a duration, the check should accept it."""
     assert checks.duration("x").rule(to_bytes(value)) is None
 
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)
-def test_f01_table_bad(value: object) -> None:
+def test_f01_invalid_duration_is_rejected(value: object) -> None:
+    """When Go cannot parse a duration, the check should reject it."""
     assert checks.duration("x").rule(to_bytes(value))

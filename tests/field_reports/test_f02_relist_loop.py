@@ -1,4 +1,4 @@
-"""F02: bad objects and a watch that ends every half minute must lead to no relist loop and no growth."""
+"""F02: invalid objects and a watch that ends every 30 seconds must cause no relist loop and no memory growth."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ def tracing() -> Iterator[None]:
 
 
 @pytest.mark.long
-async def test_f02_two_hundred_watches_cost_no_list_and_no_memory(world: World) -> None:
+async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> None:
+    """When the watch reconnects 200 times while objects are quarantined, it should neither relist nor leak memory."""
     good = [W(f"good-{i}", "1", spec={"drainTimeout": "24h"}) for i in range(GOOD)]
     bad = [W(f"bad-{i}", "1", spec={"drainTimeout": "1d", "tier": "x" * 2000}) for i in range(BAD)]
     world.on_list(L("100", [*good, *bad]))
@@ -83,7 +84,8 @@ async def test_f02_two_hundred_watches_cost_no_list_and_no_memory(world: World) 
     assert late <= 1.02 * early
 
 
-async def test_f02_what_is_shown_of_a_bad_value_is_bounded(world: World) -> None:
+async def test_f02_huge_invalid_value_is_truncated(world: World) -> None:
+    """When an invalid value is huge, it should be truncated in the `Problem` and in the log."""
     huge = "1d" * 50_000
     world.on_list(L("100", [W("bad", "1", spec={"drainTimeout": huge})]))
     async with world.follow() as follower:

@@ -23,7 +23,8 @@ SPECS: dict[str, dict[str, Any]] = {
 }
 
 
-async def test_f03_only_the_objects_with_a_bad_quantity_are_withheld(world: World) -> None:
+async def test_f03_only_objects_with_invalid_quantities_are_quarantined(world: World) -> None:
+    """When some objects have invalid quantities, only those should be quarantined, with every invalid field named."""
     world.on_list(L("9", [W(name, "1", spec=spec) for name, spec in SPECS.items()]))
     async with world.follow() as follower:
         assert follower.store == ["q4", "q6"]
@@ -45,6 +46,7 @@ async def test_f03_only_the_objects_with_a_bad_quantity_are_withheld(world: Worl
 
 
 async def test_f03_the_fix_of_a_map_entry_changes_only_that_entry(world: World) -> None:
+    """When one map entry is invalid, the fix command should patch only that entry."""
     world.server.create(WIDGETS, {"metadata": {"name": "q3", "namespace": "team-a"}, "spec": SPECS["q3"]})
     async with world.follow() as follower:
         (command,) = follower.entry("q3").fix_commands()
@@ -65,10 +67,12 @@ BAD = ["", "1gi", "1K", "1 Gi", "1.2.3", "0x10", "1Mib", True, [], {}]
 
 
 @pytest.mark.parametrize("value", GOOD, ids=ascii)
-def test_f03_table_good(value: object) -> None:
+def test_f03_valid_quantity_is_accepted(value: object) -> None:
+    """When a value is a valid quantity, the check should accept it."""
     assert checks.quantity("x").rule(to_bytes(value)) is None
 
 
 @pytest.mark.parametrize("value", BAD, ids=ascii)
-def test_f03_table_bad(value: object) -> None:
+def test_f03_invalid_quantity_is_rejected(value: object) -> None:
+    """When a value is not a valid quantity, the check should reject it."""
     assert checks.quantity("x").rule(to_bytes(value))

@@ -33,7 +33,8 @@ def body() -> bytes:
     return to_bytes(L("50", ["items"])).replace(b'"items"]', b",".join(items) + b"]")
 
 
-async def test_f04_each_wrong_type_is_named_and_blocks_nobody(world: World) -> None:
+async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:
+    """When a value has the wrong type or range, only its object should be quarantined, with field path and value."""
     world.on_list(body())
     async with world.follow() as follower:
         assert follower.store == ["w3", "w6"]
@@ -64,7 +65,8 @@ async def test_f04_each_wrong_type_is_named_and_blocks_nobody(world: World) -> N
         assert "spec.groups[1].tenant is 0" in record.getMessage()
 
 
-async def test_f04_below_a_list_the_fix_is_a_json_patch(world: World) -> None:
+async def test_f04_fix_inside_a_list_is_a_json_patch(world: World) -> None:
+    """When the invalid field is inside a list, the fix command should be a JSON patch of only that field."""
     spec = json.loads(SPECS[0])
     world.server.create(WIDGETS, {"metadata": {"name": "w0", "namespace": "team-a"}, "spec": spec})
     async with world.follow() as follower:
@@ -80,7 +82,8 @@ async def test_f04_below_a_list_the_fix_is_a_json_patch(world: World) -> None:
 
 
 @pytest.mark.parametrize("index", [1, 2, 4, 5, 7, 8, 9])
-async def test_f04_whatever_the_number_the_library_writes_valid_json(world: World, index: int) -> None:
+async def test_f04_fix_command_is_valid_json_for_any_number(world: World, index: int) -> None:
+    """When the invalid value is an extreme number, the fix command and the reported value should be valid JSON."""
     world.on_list(body())
     async with world.follow() as follower:
         (command,) = follower.entry(f"w{index}").fix_commands()
@@ -91,6 +94,7 @@ async def test_f04_whatever_the_number_the_library_writes_valid_json(world: Worl
 
 
 async def test_f04_nan_gets_no_command_and_the_log_says_why(world: World) -> None:
+    """When an object contains NaN, which is not JSON, it should get no fix command, and the log should say so."""
     world.on_list(body())
     async with world.follow() as follower:
         entry = follower.entry("w10")

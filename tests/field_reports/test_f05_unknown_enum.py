@@ -11,7 +11,8 @@ from .world import EV, SILENT, L, W, World
 REMIND_EVERY = 300.0
 
 
-async def test_f05_a_bad_object_in_motion_costs_no_request_and_one_line(world: World) -> None:
+async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world: World) -> None:
+    """When a quarantined object is edited repeatedly and then deleted, it should cause one error log and no relist."""
     world.on_list(L("200", [W("ok", "150", "u1", {"mode": "Auto"}), W("new", "151", "u2", {"mode": "Adaptive"})]))
     edits = [
         step
@@ -39,7 +40,8 @@ async def test_f05_a_bad_object_in_motion_costs_no_request_and_one_line(world: W
         assert len(world.log.errors()) == 1
 
 
-async def test_f05_the_version_moves_on_over_a_bad_event_that_is_the_last(world: World) -> None:
+async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> None:
+    """When the last event of a watch has an invalid object, the next watch should resume from its version."""
     world.on_list(L("200", []))
     world.on_watch([Wait(1), EV("ADDED", W("new", "201", "u2", {"mode": "Adaptive"})), Wait(1)], SILENT)
     async with world.follow() as follower:
@@ -48,7 +50,8 @@ async def test_f05_the_version_moves_on_over_a_bad_event_that_is_the_last(world:
         assert follower.entry("new").times_seen == 1
 
 
-async def test_f05_edits_over_several_intervals_are_called_to_mind_once_per_interval(world: World) -> None:
+async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
+    """When a quarantined object keeps changing, it should be logged only once per reminder interval."""
     world.on_list(L("200", [W("new", "151", "u2", {"mode": "Adaptive"})]))
     edits = [
         step
@@ -61,7 +64,8 @@ async def test_f05_edits_over_several_intervals_are_called_to_mind_once_per_inte
         assert len(world.log.errors("spec.mode")) == 4
 
 
-async def test_f05_a_terminating_object_is_called_that(world: World) -> None:
+async def test_f05_terminating_invalid_object_is_reported_again(world: World) -> None:
+    """When a quarantined object starts terminating, it should be logged and passed to handlers again immediately."""
     world.on_list(L("200", [W("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])]))
     ending = {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["example.test/clean-up"]}
     world.on_watch([Wait(5), EV("MODIFIED", W("new", "201", "u2", {"mode": "Adaptive"}, **ending)), Wait(60)])

@@ -1,4 +1,4 @@
-"""F06: null where a list is expected, null inside a list, and items that nobody can name."""
+"""F06: null in place of a list, null inside a list, and items without a name."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from .world import EV, SILENT, ST, L, W, World
 
 @pytest.mark.parametrize("absent", [False, True], ids=["items is null", "no items"])
 async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bool) -> None:
+    """When a LIST response has null or no `items`, the informer should sync with an empty cache."""
     body = {"kind": "WidgetList", "apiVersion": "example.test/v1", "metadata": {"resourceVersion": "7"}}
     world.on_list(body if absent else body | {"items": None})
     world.on_watch(SILENT)
@@ -22,7 +23,8 @@ async def test_f06_a_list_without_items_is_an_empty_one(world: World, absent: bo
         assert not world.log.at(30)
 
 
-async def test_f06_null_items_make_a_list_whatever_its_kind_is_called(world: World) -> None:
+async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> None:
+    """When `items` is null and the kind does not end in List, it should still count as an empty list."""
     meta = {"resourceVersion": "7"}
     world.on_list({"kind": "Widgets", "apiVersion": "example.test/v1", "metadata": meta, "items": None})
     world.on_watch(SILENT)
@@ -31,7 +33,8 @@ async def test_f06_null_items_make_a_list_whatever_its_kind_is_called(world: Wor
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=7"]
 
 
-async def test_f06_an_answer_that_is_no_list_empties_no_store(world: World) -> None:
+async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> None:
+    """When a LIST returns a single object, the informer should keep its cache, log a warning and retry."""
     gone = EV("ERROR", ST(410, "Expired", "too old"))
     world.on_list(L("7", [W("a", "1")]), W("a", "1"), L("9", [W("a", "1")]))
     world.on_watch([gone], SILENT)
@@ -42,7 +45,10 @@ async def test_f06_an_answer_that_is_no_list_empties_no_store(world: World) -> N
         assert world.log.at(30, "expected a list, got a Widget")
 
 
-async def test_f06_null_is_judged_where_it_stands(world: World) -> None:
+async def test_f06_null_is_valid_as_a_field_but_not_as_a_list_item(world: World) -> None:
+    """When objects contain nulls, a null field should be accepted, a null list element should quarantine its object,
+    and an item without a name should be logged.
+    """
     specs: dict[str, Any] = {"n1": {"ports": None}, "n2": {"ports": [80, None]}, "n3": {}}
     items: list[Any] = [W(name, "1", spec=spec) for name, spec in specs.items()]
     items += [W("n4", "1") | {"spec": None}, W("n5", "1"), None]

@@ -1,4 +1,4 @@
-"""F07: good, bad and good again by watch events, while versions cross a power of ten and stop being numbers."""
+"""F07: an object becomes invalid and valid again, while resource versions gain a digit or are not numbers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from informer.testing.faults import Wait
 from .world import EV, SILENT, L, W, World
 
 
-async def test_f07_an_object_that_turns_bad_is_not_served_as_if_current(world: World) -> None:
+async def test_f07_object_that_becomes_invalid_is_not_served_stale(world: World) -> None:
+    """When a cached object becomes invalid, reading it should raise QuarantinedError until it is repaired."""
     world.on_list(L("999998", [W("x", "999990", spec={"tier": "v1"})]))
     world.on_watch(
         [
@@ -45,7 +46,8 @@ async def test_f07_an_object_that_turns_bad_is_not_served_as_if_current(world: W
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=999998", "WATCH rv=abc-7"]
 
 
-async def test_f07_no_version_is_too_old_to_be_applied(world: World) -> None:
+async def test_f07_events_are_applied_without_comparing_versions(world: World) -> None:
+    """When resource versions decrease or are not numbers, every event should still be applied in order."""
     world.on_list(L("1000000", [W("x", "1000000", spec={"tier": "v1"})]))
     world.on_watch(
         [

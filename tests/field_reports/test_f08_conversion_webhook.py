@@ -1,4 +1,4 @@
-"""F08: a broken conversion webhook makes LIST answer 500, and nobody's objects are to blame."""
+"""F08: a broken conversion webhook makes LIST fail with 500, although no object is invalid."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ REFUSAL = faults.Answer(500, ST(500, "InternalError", MESSAGE, {"causes": [{"mes
 
 
 async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(world: World) -> None:
+    """When a conversion webhook makes LIST fail, the informer should keep its cache, report the error and back off."""
     world.on_list(L("300", [W("a", "1")]), *[REFUSAL] * 5, L("340", [W("a", "1"), W("b", "2")]))
     world.on_watch([EV("ERROR", ST(410, "Expired", "too old"))], SILENT)
     world.server.create(GADGETS, W("g", ""))
@@ -73,7 +74,8 @@ async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(worl
     }
 
 
-async def test_f08_who_waits_for_all_is_told_which_one_is_missing_and_why(world: World) -> None:
+async def test_f08_sync_error_names_the_failing_resource_and_cause(world: World) -> None:
+    """When one informer of a factory cannot list, `wait_for_sync` should name only that resource and its error."""
     world.on_list(REFUSAL, times=None)
     async with world.server.api_client() as api, InformerFactory(api) as factory:
         factory.informer(WIDGETS, decode=decode_widget, checks=CHECKS)
@@ -86,7 +88,8 @@ async def test_f08_who_waits_for_all_is_told_which_one_is_missing_and_why(world:
         assert 20 <= world.now < 21
 
 
-async def test_f08_the_delay_is_capped(world: World) -> None:
+async def test_f08_backoff_is_capped(world: World) -> None:
+    """When LIST keeps failing, the backoff should level off between 30 and 60 seconds."""
     world.on_list(REFUSAL, times=None)
     async with world.follow(sync=False):
         await world.until(1800)

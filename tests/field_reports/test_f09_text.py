@@ -1,4 +1,4 @@
-"""F09: characters cut in the middle, characters that look like line breaks, and bytes that are no characters."""
+"""F09: multi-byte characters split across chunks, Unicode line separators, and invalid UTF-8."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ NAMELESS = (
 )
 
 
-async def test_f09_text_arrives_as_it_was_sent_and_what_is_no_text_is_withheld(world: World) -> None:
+async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: World) -> None:
+    """When events have split characters, Unicode line breaks or invalid UTF-8, only the last should be quarantined."""
     first = EV("ADDED", W("u", "11", "u1", {"tier": WORDS}))
     second = EV("ADDED", W("v", "12", "u1b", {"tier": BREAKS}))
     assert "\u2028".encode() in second
@@ -52,7 +53,8 @@ async def test_f09_text_arrives_as_it_was_sent_and_what_is_no_text_is_withheld(w
         assert follower.informer.health.state == "live"
 
 
-async def test_f09_every_single_byte_in_a_packet_of_its_own(world: World) -> None:
+async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
+    """When each byte of an event arrives separately, its multi-byte characters should be decoded correctly."""
     line = EV("ADDED", W("u", "11", "u1", {"tier": WORDS}))
     steps = [step for i in range(len(line)) for step in (line[i : i + 1], Wait(0.01))]
     world.on_list(L("10", []))
@@ -63,7 +65,8 @@ async def test_f09_every_single_byte_in_a_packet_of_its_own(world: World) -> Non
         assert len(world.server.requests) == 2
 
 
-async def test_f09_without_a_key_it_is_counted_as_unidentifiable(world: World) -> None:
+async def test_f09_undecodable_name_is_reported_as_unidentifiable(world: World) -> None:
+    """When an object's name is invalid UTF-8, it should be logged as unidentifiable, and the watch should continue."""
     world.on_list(L("10", []))
     world.on_watch([NAMELESS, EV("ADDED", W("good", "16"))], SILENT)
     async with world.follow() as follower:
@@ -75,7 +78,8 @@ async def test_f09_without_a_key_it_is_counted_as_unidentifiable(world: World) -
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=10", "WATCH rv=16"]
 
 
-async def test_f09_the_same_bytes_in_a_list_harm_only_themselves(world: World) -> None:
+async def test_f09_invalid_utf8_in_a_list_quarantines_only_its_item(world: World) -> None:
+    """When one item of a list has invalid UTF-8, only that item should be quarantined."""
     item = BINARY.removeprefix(b'{"type":"ADDED","object":').removesuffix(b"}\n")
     body = (
         b'{"kind":"WidgetList","apiVersion":"example.test/v1","metadata":{"resourceVersion":"9"},"items":['
@@ -90,7 +94,8 @@ async def test_f09_the_same_bytes_in_a_list_harm_only_themselves(world: World) -
         assert list(follower.quarantine) == ["team-a/bin"]
 
 
-async def test_f09_bytes_that_are_no_text_are_found_where_no_decoder_looks(world: World) -> None:
+async def test_f09_invalid_utf8_is_quarantined_without_a_decoder(world: World) -> None:
+    """When the informer has no decoder, an object with invalid UTF-8 should still be quarantined."""
     world.on_list(L("10", []))
     world.on_watch([BINARY, End.STALL])
     async with world.follow(decode=None) as follower:

@@ -23,7 +23,8 @@ def pieces(line: bytes, size: int = 16 * KIB) -> list[bytes]:
     return [line[i : i + size] for i in range(0, len(line), size)]
 
 
-async def test_f10_long_lines_are_lines(world: World) -> None:
+async def test_f10_events_of_several_megabytes_are_read(world: World) -> None:
+    """When events are up to 3 MiB long, they should be processed normally, and log records should stay small."""
     lines = [blob(f"w{i}", str(11 + i), size) for i, size in enumerate(SIZES)]
     lines.append(blob("bad", "16", 2 * MIB, drainTimeout="1"))
     world.on_list(L("10", []))
@@ -39,6 +40,7 @@ async def test_f10_long_lines_are_lines(world: World) -> None:
 
 
 async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> None:
+    """When a line never ends, the informer should stop reading at `max_object_bytes`, log a warning and relist."""
     limit, sent = 4 * MIB, 0
     chunk = b"x" * (64 * KIB)
 
@@ -74,7 +76,8 @@ async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> N
     assert world.times("list")[1] - world.times("watch")[0] >= 0.8
 
 
-async def test_f10_a_complete_line_over_the_limit_is_no_relist_loop(world: World) -> None:
+async def test_f10_oversized_events_relist_with_backoff(world: World) -> None:
+    """When every watch sends an event above `max_object_bytes`, the relists should back off."""
     world.on_list(L("10", []), times=None)
     world.on_watch(pieces(blob("w", "11", 2 * MIB)), times=None)
     async with world.follow(max_object_bytes=1 * MIB):
@@ -82,14 +85,15 @@ async def test_f10_a_complete_line_over_the_limit_is_no_relist_loop(world: World
         assert len(world.times("list")) <= 16
 
 
-def test_f10_the_limit_is_stated() -> None:
+def test_f10_default_size_limit_is_32_mib() -> None:
+    """When `max_object_bytes` is not given, it should be 32 MiB."""
     default = inspect.signature(ApiListerWatcher).parameters["max_object_bytes"].default
     assert default == 32 * MIB
     assert default > 3 * MIB
 
 
 async def test_f10_reading_is_linear() -> None:
-    """12 MiB in chunks of 1 KiB: a search from the start at each chunk would look at 75 GB."""
+    """When a 12 MiB line arrives in 1 KiB chunks, the reader should not rescan the earlier chunks."""
     line = blob("w", "1", 12 * MIB)
 
     class Content:
@@ -109,7 +113,8 @@ async def test_f10_reading_is_linear() -> None:
     assert found == [line[:-1]]
 
 
-async def test_f10_a_line_in_many_packets_over_time(world: World) -> None:
+async def test_f10_slowly_arriving_event_causes_no_relist(world: World) -> None:
+    """When an event arrives in pieces 20 seconds apart, it should be applied without a relist."""
     line = blob("w", "11", 64 * KIB)
     world.on_list(L("10", []))
     world.on_watch([step for piece in pieces(line) for step in (piece, Wait(20))], SILENT)

@@ -1,4 +1,4 @@
-"""F11: an error where events were expected, and a last line that is torn."""
+"""F11: a watch response that contains an error instead of events, or whose last line is truncated."""
 
 from __future__ import annotations
 
@@ -44,9 +44,10 @@ LINES = [line + b"\n" for line in BUSY.split(b"\n")]
         ),
     ],
 )
-async def test_f11_a_refusal_is_one_error_whatever_its_shape(
+async def test_f11_error_response_of_any_format_is_one_failure(
     world: World, answer: Fault, error: str, pause: float
 ) -> None:
+    """When a watch gets a Status or an HTML page instead of events, it should count as one failure and back off."""
     world.on_list(L("20", [W("x", "1")]))
     world.on_watch(answer, SILENT)
     async with world.follow() as follower:
@@ -69,6 +70,7 @@ async def test_f11_a_refusal_is_one_error_whatever_its_shape(
     [(FORBIDDEN, 403, "Forbidden"), (Script(BUSY), 429, "TooManyRequests"), (Script(*LINES), 429, "TooManyRequests")],
 )
 async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, status: int, reason: str) -> None:
+    """When a watch gets a multi-line Status, the ApiError should have its code, reason and retry delay."""
     world.on_watch(answer)
     async with world.server.api_client() as api:
 
@@ -84,7 +86,8 @@ async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, st
 
 
 @pytest.mark.parametrize("end", [End.RESET, End.CLOSE, End.DROP], ids=["(c) reset", "(d) close", "drop"])
-async def test_f11_a_torn_last_line_is_as_if_never_sent(world: World, end: End) -> None:
+async def test_f11_truncated_last_line_is_ignored(world: World, end: End) -> None:
+    """When a watch ends within a line, the next watch should resume from the last complete event."""
     world.on_list(L("20", []))
     world.on_watch([ARRIVAL, faults.Wait(2), TORN, faults.Wait(1), end], SILENT)
     async with world.follow() as follower:

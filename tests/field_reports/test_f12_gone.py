@@ -1,4 +1,4 @@
-"""F12: 410 as an ERROR event inside an answer of 200."""
+"""F12: 410 as an ERROR event inside a 200 response."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from .world import EV, SILENT, ST, L, W, World
 GONE = EV("ERROR", ST(410, "Gone", "too old resource version: 500 (9000)"))
 
 
-async def test_f12_a_gone_version_leads_to_one_new_list(world: World) -> None:
+async def test_f12_gone_event_causes_one_immediate_relist(world: World) -> None:
+    """When a watch gets an ERROR event with 410, the informer should relist once, immediately."""
     world.on_list(L("500", [W("a", "400", spec={"tier": "old"})]), L("9001", [W("a", "8000"), W("b", "8001")]))
     world.on_watch([GONE], SILENT)
     async with world.follow() as follower:
@@ -27,7 +28,8 @@ async def test_f12_a_gone_version_leads_to_one_new_list(world: World) -> None:
         assert not follower.quarantine
 
 
-async def test_f12_a_list_that_is_expired_itself_is_asked_again_without_version(world: World) -> None:
+async def test_f12_expired_list_is_retried_without_a_version(world: World) -> None:
+    """When the relist itself gets 410, it should be retried with backoff and without a resourceVersion."""
     expired = faults.Answer(410, ST(410, "Expired", "too old"))
     world.on_list(L("500", [W("a", "400")]), *[expired] * 3, L("9001", [W("a", "8000"), W("b", "8001")]))
     world.on_watch([GONE], SILENT)
@@ -42,7 +44,8 @@ async def test_f12_a_list_that_is_expired_itself_is_asked_again_without_version(
 
 
 @pytest.mark.parametrize("shape", ["event", "status"])
-async def test_f12_pairs_of_list_and_410_slow_down(world: World, shape: str) -> None:
+async def test_f12_repeated_410_relists_with_backoff(world: World, shape: str) -> None:
+    """When every watch gets 410, the relists should back off."""
     world.on_list(L("500", [W("a", "400")]), times=None)
     refusal = [GONE] if shape == "event" else faults.Answer(410, ST(410, "Expired", "too old"))
     world.on_watch(refusal, times=None)

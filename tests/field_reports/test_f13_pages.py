@@ -1,4 +1,4 @@
-"""F13: the continue token expires in the middle, and the refusal offers another one."""
+"""F13: a continue token expires during a list, and the 410 response offers another token."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ SECOND = L("700", [W("c", "3"), W("d", "4", spec={"drainTimeout": "1"})], "t2")
 
 
 async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
+    """When a continue token expires, the list should restart instead of using the token that the 410 offers."""
     fresh = [
         L("760", [W("a", "1"), W("c", "3")], "t3"),
         L("760", [W("d", "750", spec={"drainTimeout": "1m"}), W("e", "751")]),
@@ -35,7 +36,8 @@ async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
         ]
 
 
-async def test_f13_half_a_list_never_reaches_the_store(world: World) -> None:
+async def test_f13_partial_list_never_reaches_the_cache(world: World) -> None:
+    """When a relist is waiting for its second page, the cache should be unchanged."""
     world.on_list(L("600", [W("a", "1"), W("b", "2")]), FIRST, faults.Delay(30), L("760", [W("a", "1")]))
     world.on_watch([EV("ERROR", ST(410, "Expired", "too old"))], SILENT)
     async with world.follow() as follower:
@@ -44,7 +46,8 @@ async def test_f13_half_a_list_never_reaches_the_store(world: World) -> None:
         assert follower.calls == ["add a", "add b"]
 
 
-async def test_f13_the_second_expiry_is_followed_by_one_request_without_pages(world: World) -> None:
+async def test_f13_second_expiry_falls_back_to_an_unpaginated_list(world: World) -> None:
+    """When a continue token expires twice, the informer should list without pagination."""
     whole = L("780", [W("a", "1"), W("e", "751")])
     world.on_list(FIRST, SECOND, EXPIRED, FIRST, SECOND, EXPIRED, whole)
     world.on_watch(SILENT)

@@ -10,6 +10,7 @@ from .world import WIDGETS, L, W, World
 
 
 async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World) -> None:
+    """When watches keep ending immediately without events, the informer should back off, and relist after three."""
     world.on_list(L("40", [W("a", "1")]), times=None)
     world.on_watch([Wait(0.05)], times=None)
     async with world.follow() as follower:
@@ -27,8 +28,10 @@ async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World
         assert len(world.server.requests) <= 3600 / 30 + 20
 
 
-async def test_f14_a_watch_that_lived_and_brought_nothing_is_no_reason_to_list(world: World) -> None:
-    """This server ignores `timeoutSeconds`, which takes one failure to learn."""
+async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
+    """When empty watches last five minutes on a server that ignores `timeoutSeconds`, the informer should warn once,
+    recover and never relist.
+    """
     world.on_list(L("40", [W("a", "1")]))
     world.on_watch([Wait(300)], times=None)
     async with world.follow() as follower:
@@ -42,7 +45,8 @@ async def test_f14_a_watch_that_lived_and_brought_nothing_is_no_reason_to_list(w
         assert ["answers again" in one.getMessage() for one in world.log.at(30)] == [False, True]
 
 
-async def test_f14_the_probe_for_a_restored_server_is_no_relist(world: World) -> None:
+async def test_f14_missing_bookmarks_cause_a_probe_instead_of_a_relist(world: World) -> None:
+    """When bookmarks stop, the informer should check for an etcd restore with `limit=1`, and resume its watch."""
     world.server.watch_rules.bookmark_period = 60
     world.server.create(WIDGETS, W("a", ""))
     version = world.server.resource_version

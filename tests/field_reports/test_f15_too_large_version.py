@@ -26,7 +26,8 @@ def too_large(cause: dict[str, str]) -> faults.Answer:
     ],
     ids=["with a reason", "older servers"],
 )
-async def test_f15_the_version_is_dropped_and_a_smaller_one_accepted(world: World, cause: dict[str, str]) -> None:
+async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[str, str]) -> None:
+    """When the server rejects the resourceVersion as too large, the informer should relist and accept a lower one."""
     world.on_list(L(OLD, [W("a", "1"), W("b", "2")]))
     world.on_watch(Script(End.RESET))
     old = match(resource=WIDGETS, when=lambda request: request.query.get("resourceVersion") == OLD)
@@ -53,7 +54,8 @@ async def test_f15_the_version_is_dropped_and_a_smaller_one_accepted(world: Worl
     ],
     ids=["a proxy's page", "reason Timeout alone"],
 )
-async def test_f15_a_plain_504_drops_nothing(world: World, answer: faults.Answer) -> None:
+async def test_f15_plain_504_keeps_the_version(world: World, answer: faults.Answer) -> None:
+    """When a watch gets a 504 for another cause, it should be retried from the same version with backoff."""
     world.on_list(L(OLD, [W("a", "1")]))
     world.on_watch(*[answer] * 4, SILENT)
     async with world.follow() as follower:

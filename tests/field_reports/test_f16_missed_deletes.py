@@ -1,4 +1,4 @@
-"""F16: deletes that happened while nobody listened, also of bad objects."""
+"""F16: deletions that no watch delivered, including those of quarantined objects."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from .world import EV, SILENT, ST, WIDGETS, Follower, L, W, World
 REMIND_EVERY = 300.0
 
 
-async def test_f16_a_relist_finds_out_who_is_gone(world: World) -> None:
+async def test_f16_relist_detects_missed_deletions(world: World) -> None:
+    """When objects are missing from a relist, they should be removed from the cache, its indexes and the quarantine."""
     bad = {"drainTimeout": "1"}
     world.on_list(L("10", [W("a", "1"), W("b", "2", spec={"tier": "t"}), W("k", "3", spec=bad), W("m", "4", spec=bad)]))
     world.on_list(L("30", [W("a", "1"), W("m", "4", spec=bad), W("n", "20")]))
@@ -50,7 +51,8 @@ async def test_f16_a_relist_finds_out_who_is_gone(world: World) -> None:
 
 
 @pytest.mark.long
-async def test_f16_a_delete_that_the_server_never_told(world: World) -> None:
+async def test_f16_periodic_relist_detects_a_lost_deletion(world: World) -> None:
+    """When a DELETED event is lost, the next periodic relist should report that deletion and nothing else."""
     server = world.server
     for name in "abc":
         server.create(WIDGETS, W(name, ""))

@@ -1,4 +1,4 @@
-"""F17: the peer vanishes without a word, and the process must not look healthy."""
+"""F17: the server goes silent without closing the connection, and the informer must notice."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from .world import CHECKS, WIDGETS, L, W, World, decode_widget, to_bytes
 HALF = to_bytes(L("50", [W("a", "1"), W("b", "2")]))[:150]
 
 
-async def test_f17_a_a_watch_that_falls_silent_is_given_up_in_time(world: World) -> None:
+async def test_f17_a_silent_watch_is_replaced(world: World) -> None:
+    """When a watch goes silent, it should be replaced after about 75 seconds, without a relist or a warning."""
     server = world.server
     server.create(WIDGETS, W("a", ""))
     server.faults.add(match("watch", WIDGETS), faults.Cut(after_lines=1, then=End.STALL))
@@ -45,7 +46,8 @@ async def test_f17_a_a_watch_that_falls_silent_is_given_up_in_time(world: World)
         assert not world.log.at(logging.WARNING)
 
 
-async def test_f17_a_a_watch_that_never_ends_is_an_error(world: World) -> None:
+async def test_f17_a_overdue_watch_is_an_error(world: World) -> None:
+    """When silent watches stay open past their `timeoutSeconds`, `health` should report a dead connection."""
     server = world.server
     server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL), times=None)
     async with world.follow() as follower:
@@ -57,7 +59,8 @@ async def test_f17_a_a_watch_that_never_ends_is_an_error(world: World) -> None:
         assert "dead" in str(follower.informer.health.last_error)
 
 
-async def test_f17_a_watches_may_be_shorter(world: World) -> None:
+async def test_f17_a_short_watch_timeout_detects_silence_sooner(world: World) -> None:
+    """When `watch_timeout` is 20 seconds and a watch goes silent, the cache should catch up within 75 seconds."""
     server = world.server
     server.watch_rules.bookmark_period = None
     server.create(WIDGETS, W("a", ""))
@@ -68,7 +71,8 @@ async def test_f17_a_watches_may_be_shorter(world: World) -> None:
         assert follower.store == ["a", "b"]
 
 
-async def test_f17_the_time_limit_of_watches_is_minutes_and_random(world: World) -> None:
+async def test_f17_watch_timeouts_are_randomized(world: World) -> None:
+    """When watches are opened, their `timeoutSeconds` should vary between five and ten minutes."""
     world.server.watch_rules.bookmark_period = 60
     async with world.follow():
         await world.until(7200)
@@ -80,7 +84,8 @@ async def test_f17_the_time_limit_of_watches_is_minutes_and_random(world: World)
 
 
 @pytest.mark.parametrize(("verb", "limit"), [("list", 120.0), ("watch", 120.0)])
-async def test_f17_b_no_answer_at_all(world: World, verb: str, limit: float) -> None:
+async def test_f17_b_request_without_a_response_times_out(world: World, verb: str, limit: float) -> None:
+    """When a LIST or WATCH gets no response, it should fail after 120 seconds and be retried."""
     world.server.create(WIDGETS, W("a", ""))
     world.server.faults.add(match(verb, WIDGETS), faults.NoAnswer())
     async with world.follow(sync=False) as follower:
@@ -100,8 +105,8 @@ async def test_f17_b_no_answer_at_all(world: World, verb: str, limit: float) -> 
         assert follower.informer.health.state == "live"
 
 
-async def test_f17_b_no_connection_either(world: World) -> None:
-    """A host that is gone answers no handshake: here, a listener whose queue is full."""
+async def test_f17_b_connection_attempt_times_out(world: World) -> None:
+    """When the TCP handshake never completes, here because of a full backlog, it should fail after 10 seconds."""
     with socket.socket() as deaf, contextlib.ExitStack() as others:
         deaf.bind(("127.0.0.1", 0))
         deaf.listen(0)
@@ -121,7 +126,8 @@ async def test_f17_b_no_connection_either(world: World) -> None:
             assert "no connection within 10 s" in health.last_error
 
 
-async def test_f17_c_half_a_list(world: World) -> None:
+async def test_f17_c_stalled_list_body_times_out(world: World) -> None:
+    """When a LIST body stalls, the informer should keep its cache, and retry after 120 seconds."""
     world.server.create(WIDGETS, W("a", ""))
     world.on_list(faults.Pass(), Script(HALF, End.STALL))
     async with world.follow() as follower:
@@ -154,6 +160,7 @@ SILENCES: dict[str, tuple[Callable[[World], object], int]] = {
 async def test_f17_cancelling_is_prompt_and_leaves_no_socket(
     world: World, silence: Callable[[World], object], pooled: int
 ) -> None:
+    """When an informer is cancelled during a stall or a backoff, it should stop promptly and leak no socket or task."""
     silence(world)
     async with world.server.api_client() as api:
         source = DegradedListerWatcher(ApiListerWatcher(api, WIDGETS), decode=decode_widget, checks=CHECKS)

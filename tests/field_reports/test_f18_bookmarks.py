@@ -1,4 +1,4 @@
-"""F18: bookmarks are hollow."""
+"""F18: the object in a bookmark is only a placeholder for a resourceVersion."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ HOLLOW = {
 
 
 async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
+    """When a bookmark has an invalid spec, it should only advance the resourceVersion, and not be quarantined."""
     world.on_list(L("100", [W("a", "1")]))
     world.on_watch([EV("BOOKMARK", HOLLOW), Wait(1), End.RESET], SILENT)
     async with world.follow() as follower:
@@ -31,6 +32,7 @@ async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -
 
 
 async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: World) -> None:
+    """When a bookmark has no resourceVersion, it should be ignored with a warning."""
     hollow = [{"kind": "Widget", "metadata": meta} for meta in ({}, {"resourceVersion": ""}, {"resourceVersion": None})]
     world.on_list(L("100", [W("a", "1")]))
     world.on_watch([*[EV("BOOKMARK", one) for one in [*hollow, {"kind": "Widget"}]], Wait(5)], SILENT)
@@ -43,7 +45,8 @@ async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: W
         assert follower.calls == ["add a"]
 
 
-async def test_f18_an_unknown_event_type_is_logged_and_moves_nothing(world: World) -> None:
+async def test_f18_unknown_event_type_is_logged_and_ignored(world: World) -> None:
+    """When an event has an unknown type, it should be logged, and change neither the cache nor the resourceVersion."""
     world.on_list(L("100", [W("a", "1")]))
     world.on_watch([EV("SYNC", W("b", "999")), Wait(5)], SILENT)
     async with world.follow() as follower:

@@ -17,6 +17,7 @@ WATCH_BUSY = faults.Answer(429, ST(429, "TooManyRequests", "busy"), headers={"Re
 
 
 async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) -> None:
+    """When requests get 429, the informer should wait at least for Retry-After, and resume without a relist."""
     world.on_list(PLAIN, BODY_ONLY, L("50", [W("a", "1")]))
     world.on_watch(*[WATCH_BUSY] * 5, SILENT)
     async with world.follow(sync=False) as follower:
@@ -40,6 +41,7 @@ async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) 
 
 
 async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
+    """When a 429 arrives as an ERROR event, the informer should wait as requested, and resume without a relist."""
     world.on_list(L("50", [W("a", "1")]))
     busy = EV("ERROR", ST(429, "TooManyRequests", "busy", {"retryAfterSeconds": 3}))
     world.on_watch([busy], [EV("ADDED", W("b", "51")), busy], SILENT)
@@ -53,7 +55,8 @@ async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
         assert follower.calls == ["add a", "add b"]
 
 
-async def test_f19_two_clients_do_not_come_in_step(world: World) -> None:
+async def test_f19_retries_of_two_informers_are_jittered(world: World) -> None:
+    """When two informers get the same Retry-After, they should retry at different times."""
     for resource in (WIDGETS, GADGETS):
         world.on_list(*[PLAIN] * 8, resource=resource)
     async with world.follow(sync=False), world.follow(GADGETS, sync=False):
@@ -64,7 +67,8 @@ async def test_f19_two_clients_do_not_come_in_step(world: World) -> None:
         assert all(abs(a - b) > 0.001 for a, b in zip(one[1:8], other[1:8], strict=True))
 
 
-async def test_f19_a_retry_after_of_a_day_is_shortened_and_said(world: World) -> None:
+async def test_f19_huge_retry_after_is_capped_and_logged(world: World) -> None:
+    """When Retry-After is a whole day, the informer should log it and retry after five minutes."""
     day = faults.Answer(429, "later", content_type="text/plain", headers={"Retry-After": "86400"})
     world.on_list(day, L("50", [W("a", "1")]))
     async with world.follow(sync=False) as follower:

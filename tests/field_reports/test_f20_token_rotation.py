@@ -68,9 +68,10 @@ def assert_no_token_in(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("age", [30, 70], ids=["within a minute", "after a minute"])
-async def test_f20_the_next_watch_goes_on_with_the_new_token(
+async def test_f20_next_watch_uses_the_rotated_token(
     world: World, file: TokenFile, age: float, caplog: pytest.LogCaptureFixture
 ) -> None:
+    """When the token is rotated, the watch should resume after at most one 401, and no token should be logged."""
     caplog.set_level(logging.DEBUG)
     server = world.server
     server.tokens = {T1}
@@ -96,9 +97,10 @@ async def test_f20_the_next_watch_goes_on_with_the_new_token(
     assert_no_token_in(caplog)
 
 
-async def test_f20_a_lasting_401_grows_the_delay_and_keeps_the_cache(
+async def test_f20_persistent_401_backs_off_and_keeps_the_cache(
     world: World, file: TokenFile, caplog: pytest.LogCaptureFixture
 ) -> None:
+    """When every request gets 401, the informer should back off, keep its cache, and recover with a valid token."""
     caplog.set_level(logging.DEBUG)
     server = world.server
     server.tokens = {T1}
@@ -128,10 +130,10 @@ async def test_f20_a_lasting_401_grows_the_delay_and_keeps_the_cache(
     assert_no_token_in(caplog)
 
 
-async def test_f20_a_token_that_no_header_can_carry_is_an_error_and_no_crash(
+async def test_f20_token_with_a_newline_fails_without_being_logged(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A line break inside a token, left in by the program, makes every request impossible."""
+    """When a token contains a newline, the informer should report failures and retry, without logging the token."""
     caplog.set_level(logging.DEBUG)
     api = world.server.api_client(token=f"{T1}\n{T1}")
     async with world.follow(api=api, sync=False) as follower:

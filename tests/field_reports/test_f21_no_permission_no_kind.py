@@ -21,7 +21,8 @@ ROUNDS = 50
 NO_SUCH_KIND = faults.Answer(404, ST(404, "NotFound", "the server could not find the requested resource"))
 
 
-async def test_f21_a_waiting_for_the_sync_says_what_is_forbidden(world: World) -> None:
+async def test_f21_a_sync_error_names_the_missing_permission(world: World) -> None:
+    """When LIST is forbidden, `wait_for_sync` should fail early with the 403, and succeed once it is allowed."""
     world.server.create(WIDGETS, W("a", ""))
     world.server.forbid(WIDGETS, "list")
     async with world.server.api_client() as api, InformerFactory(api) as factory:
@@ -85,7 +86,8 @@ def resources(follower: Follower) -> tuple[int, int, int]:
 
 
 @pytest.mark.long
-async def test_f21_b_a_kind_that_comes_back_is_a_new_life_and_nothing_piles_up(world: World) -> None:
+async def test_f21_b_reinstalled_crd_is_relisted_without_leaks(world: World) -> None:
+    """When a CRD is deleted and recreated 50 times, the informer should recover each time and leak nothing."""
     kind = Kind()
     world.server.faults.add(match(resource=WIDGETS), kind, times=None)
     async with world.follow() as follower:

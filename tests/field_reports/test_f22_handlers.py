@@ -62,7 +62,8 @@ class DeviceError(Exception):
 
 
 @pytest.mark.long
-async def test_f22_ten_thousand_events_with_bad_neighbours(world: World) -> None:
+async def test_f22_failing_or_blocked_handlers_do_not_affect_others(world: World) -> None:
+    """When some handlers raise or block, the others should get every event in order, and backlogs stay bounded."""
     asyncio_loop = asyncio.get_running_loop()
     assert isinstance(asyncio_loop, VirtualTimeLoop)
     asyncio_loop.wait_for_threads = False  # a blocked thread must not stop the clock
@@ -154,7 +155,8 @@ async def test_f22_ten_thousand_events_with_bad_neighbours(world: World) -> None
             assert world.asked()[:3] == ["LIST rv= limit=500", "WATCH rv=1000", f"WATCH rv={1000 + EVENTS}"]
 
 
-async def test_f22_the_end_of_the_informer_is_no_failure_of_a_handler(world: World) -> None:
+async def test_f22_shutdown_cancels_a_handler_without_a_warning(world: World) -> None:
+    """When the informer stops while a handler is running, it should cancel the handler and log no failure."""
     ended: list[str] = []
 
     async def sleeps(_: object) -> None:
@@ -175,7 +177,10 @@ async def test_f22_the_end_of_the_informer_is_no_failure_of_a_handler(world: Wor
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # asyncio's own end is cut short
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt])
-def test_f22_who_wants_to_leave_may_leave(kind: type[BaseException], caplog: pytest.LogCaptureFixture) -> None:
+def test_f22_exit_exceptions_propagate_from_a_handler(
+    kind: type[BaseException], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a handler raises SystemExit or KeyboardInterrupt, it should end the program instead of being logged."""
     calls: list[str] = []
 
     def leaves(obj: Any) -> None:
@@ -200,6 +205,7 @@ def test_f22_who_wants_to_leave_may_leave(kind: type[BaseException], caplog: pyt
 
 
 async def test_f22_no_handler_can_change_what_others_see(world: World) -> None:
+    """When a handler tries to modify an object, the cache and other handlers should still see the original."""
     world.on_list(L("1", [W("a", "1", spec={"tier": "true"})]))
     world.on_watch([Wait(1), EV("MODIFIED", W("a", "2", spec={"tier": "true"})), End.STALL])
     seen: list[str] = []

@@ -1,4 +1,4 @@
-"""F23: it must neither give up for good nor start twice."""
+"""F23: an informer must never stop retrying, and must not start twice."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from .world import CHECKS, WIDGETS, W, Widget, World, decode_widget
 
 
 @pytest.mark.parametrize("synced", [True, False], ids=["after the sync", "from the beginning"])
-async def test_f23_a_half_an_hour_without_a_server(world: World, synced: bool) -> None:
+async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: bool) -> None:
+    """When the server is down for half an hour, the informer should keep retrying with backoff, and then catch up."""
     server = world.server
     server.create(WIDGETS, W("a", ""))
     if not synced:
@@ -45,7 +46,8 @@ async def test_f23_a_half_an_hour_without_a_server(world: World, synced: bool) -
         assert len(server.lists()) == 1
 
 
-async def test_f23_b_a_second_start_is_refused_and_starts_nothing(world: World) -> None:
+async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> None:
+    """When a running informer is started again, it should raise RuntimeError and open no second watch."""
     server = world.server
     server.create(WIDGETS, W("a", ""))
     refusals: list[BaseException] = []
@@ -74,7 +76,8 @@ async def test_f23_b_a_second_start_is_refused_and_starts_nothing(world: World) 
         assert follower.informer.health.state == "live"
 
 
-async def test_f23_c_a_stop_during_the_backoff_is_at_once_and_a_new_informer_starts_afresh(world: World) -> None:
+async def test_f23_c_stop_during_backoff_is_immediate_and_final(world: World) -> None:
+    """When an informer is stopped during a backoff, it should stop at once and for good, and a new one should work."""
     server = world.server
     server.create(WIDGETS, W("a", ""))
     async with server.api_client() as api:

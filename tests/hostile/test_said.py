@@ -1,4 +1,4 @@
-"""What is said about hostile objects: one printable line each, and commands that a real shell takes as they are meant."""
+"""Log lines about hostile objects are single printable lines, and their fix commands are safe to paste in a shell."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ def meant(command: str) -> list[str]:
 @pytest.mark.long
 @given(st.lists(OBJECTS, min_size=1, max_size=4))
 @said
-def test_log_lines_and_commands(shell: Shell, objects: list[object]):
+def test_log_lines_are_printable_and_fix_commands_are_shell_safe(shell: Shell, objects: list[object]):
     """When objects have hostile names, keys and values, every log line should be one printable line, and its commands run in
     a shell as kubectl with exactly the arguments that are meant, and nothing else.
     """
@@ -185,8 +185,8 @@ def test_log_lines_and_commands(shell: Shell, objects: list[object]):
         patches.read(words[words.index("-p") + 1])
 
 
-def test_each_nasty_text(shell: Shell):
-    """When a nasty text is a key, a value, a label or a finalizer of an object with a good name, it should have a command."""
+def test_hostile_strings_still_get_a_safe_fix_command(shell: Shell):
+    """When a validly named object has a hostile key, value, label or finalizer, it should get a shell-safe command."""
     for n, text in enumerate(NASTY):
         meta = {"name": f"w{n}", "namespace": "default", "uid": f"u{n}", "resourceVersion": "7", "finalizers": [text]}
         spec = {"timeout": text, "map": {text: "no quantity"}}
@@ -202,8 +202,8 @@ def test_each_nasty_text(shell: Shell):
 
 
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
-def test_poison_is_named(poison: bytes, shell: Shell):
-    """When an object has bytes that are no JSON, there should be one line about it, and its neighbour be live."""
+def test_corrupt_object_is_quarantined_alone_and_logged(poison: bytes, shell: Shell):
+    """When an object contains corrupt bytes, only that object should be quarantined, and a log line should name it."""
     with keeping("informer") as records:
         entries = run(follow(page([item("h", poison=poison), b'{"metadata":{"name":"good"},"spec":{}}'])))
     lines = [record.getMessage() for record in records]
@@ -219,8 +219,8 @@ def test_poison_is_named(poison: bytes, shell: Shell):
         assert len(str(error)) < 500
 
 
-def test_the_shell_sees_an_attack(shell: Shell):
-    """When a line is not safe to paste, the shell of these tests should tell."""
+def test_shell_fixture_detects_command_injection(shell: Shell):
+    """When a line runs any command other than kubectl, the `shell` fixture should fail."""
     with pytest.raises(AssertionError):
         shell("kubectl patch x; touch pwned")
     with pytest.raises(AssertionError):
@@ -228,7 +228,7 @@ def test_the_shell_sees_an_attack(shell: Shell):
     assert shell("kubectl patch 'a b' \"$(:)\"") == [["patch", "a b", ""]]
 
 
-def test_the_options_of_a_watch():
+def test_hostile_resource_version_stays_one_query_parameter():
     """When a version is hostile, it should stay one parameter of the request."""
     options = WatchOptions(resource_version="1&watch=false\r\nX: y")
     seen: list[object] = []

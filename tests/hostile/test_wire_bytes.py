@@ -1,4 +1,4 @@
-"""Whatever bytes come instead of lists, watch lines, refusals and headers: documented errors, and no neighbour lost."""
+"""Arbitrary bytes in lists, watches, error responses and headers raise documented errors and lose no valid object."""
 
 from __future__ import annotations
 
@@ -83,8 +83,8 @@ def sane(error: ApiError) -> None:
 
 @given(st.lists(HOSTILE_ITEM, min_size=1, max_size=3), st.permutations(range(6)))
 @hostile
-def test_neighbours_in_a_list(items: list[bytes], order: list[int]):
-    """When some items of a list are hostile but have their brackets in order, the others should all be there."""
+def test_corrupt_list_items_do_not_affect_the_others(items: list[bytes], order: list[int]):
+    """When some items of a list are corrupt but have balanced brackets, all other items should be returned."""
     mixed = [*GOOD, *items]
     body = page([mixed[n] for n in order if n < len(mixed)])
     found = listed(body)
@@ -96,8 +96,10 @@ def test_neighbours_in_a_list(items: list[bytes], order: list[int]):
 
 @pytest.mark.parametrize("where", PLACES)
 @pytest.mark.parametrize("poison", POISON, ids=lambda poison: ascii(poison[:12]))
-def test_each_poison(poison: bytes, where: str):
-    """When an item has any poison in any place, it should be an object, be withheld or be counted, alone."""
+def test_corrupt_item_is_delivered_quarantined_or_counted(poison: bytes, where: str):
+    """When an item has corrupt bytes anywhere, it should be delivered, quarantined or counted as unidentifiable,
+    without affecting other items.
+    """
     bad = item("h", poison=poison, where=where)
     found = listed(page([GOOD[0], bad, GOOD[1]]))
     assert good_names(found.items) == ["g0", "g1"]
@@ -129,8 +131,8 @@ def test_each_poison(poison: bytes, where: str):
 @example(page(GOOD, b"5"))
 @example(page(GOOD, b"null"))
 @hostile
-def test_any_list(body: bytes):
-    """When a LIST is answered by any bytes, it should be a page of usable items, or an ApiError in one line."""
+def test_any_list_body_yields_a_page_or_an_api_error(body: bytes):
+    """When a LIST response has arbitrary bytes, it should yield a page of usable items or a one-line ApiError."""
     try:
         found = listed(body)
     except ApiError as error:
@@ -158,10 +160,8 @@ def line(kind: str, obj: bytes) -> bytes:
     st.sampled_from(["ADDED", "MODIFIED", "DELETED"]),
 )
 @hostile
-def test_neighbours_in_a_watch(items: list[bytes], chunk: int, kind: str):
-    """When some lines of a watch are hostile, what came before should be there; what comes after too, unless the stream is
-    given up with an error, which leads to a LIST.
-    """
+def test_corrupt_watch_lines_lose_no_other_event_silently(items: list[bytes], chunk: int, kind: str):
+    """When some lines of a watch are corrupt, it should deliver the earlier events, and the later ones or an error."""
     begin, end = line("ADDED", GOOD[0]), line("ADDED", GOOD[1])
     body = begin + b"".join(line(kind, one.replace(b"\n", b"")) for one in items) + end
     events, error = watched(body, chunk=max(chunk, len(body) // 500))
@@ -187,8 +187,8 @@ def test_neighbours_in_a_watch(items: list[bytes], chunk: int, kind: str):
 @example(b'{"type":"ERROR","object":{"kind":"Status","code":-7}}\n', 50)
 @example(b'{"type":"BOOKMARK","object":{"metadata":{"resourceVersion":"1","annotations":5}}}\n', 50)
 @hostile
-def test_any_stream(body: bytes, chunk: int):
-    """When a WATCH is answered by any bytes in any chunks, it should be events and an end, or an ApiError in one line."""
+def test_any_watch_body_yields_events_or_an_api_error(body: bytes, chunk: int):
+    """When a WATCH response has arbitrary bytes in arbitrary chunks, it should yield events or a one-line ApiError."""
     events, error = watched(body, chunk=chunk)
     if error is not None:
         sane(error)
@@ -196,8 +196,8 @@ def test_any_stream(body: bytes, chunk: int):
         assert isinstance(event, Item | Withheld | Deleted | Bookmark)
 
 
-def test_a_line_too_large_among_others():
-    """When one line is too large, what came before it should be there, and the error should have the name."""
+def test_oversized_line_raises_after_the_earlier_events():
+    """When a line is too large, the watch should deliver the earlier events, and raise an error naming the object."""
     body = (
         line("ADDED", GOOD[0]) + line("ADDED", item("huge", poison=b'"' + b"x" * 5000 + b'"')) + line("ADDED", GOOD[1])
     )
@@ -256,8 +256,8 @@ HEADER = st.text(st.characters(max_codepoint=255), max_size=20) | st.sampled_fro
 @example(500, b"\x1b]0;owned\x07\r\nfake log line", {})
 @example(500, b"[" * 100_000, {})
 @hostile
-def test_any_refusal(status: int, body: bytes, headers: dict[str, str]):
-    """When a request is refused by any status, body and headers, it should be an ApiError with that status, in one line."""
+def test_any_error_response_raises_an_api_error(status: int, body: bytes, headers: dict[str, str]):
+    """When an error response has an arbitrary status, body and headers, it should raise a one-line ApiError."""
     with pytest.raises(ApiError) as refused:
         listed(body, status=status, headers=headers)
     sane(refused.value)

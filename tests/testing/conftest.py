@@ -1,4 +1,4 @@
-"""A fake server, a plain HTTP client for it, and the resources they speak of."""
+"""Fixtures: a fake API server, a plain HTTP client for it, and the resources that it serves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`FakeDeployment` with programs that do not do what an operator's has to."""
+"""`FakeDeployment` with operators that never run their `Manager`."""
 
 from __future__ import annotations
 
@@ -25,8 +25,10 @@ async def never_runs(manager: Manager) -> None:
 
 
 @pytest.mark.parametrize("program", [returns, never_runs])
-async def test_nobody_leads(program: object, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a program never comes to `manager.run()`, the test should fail and say so, instead of running for ever."""
+async def test_start_times_out_if_the_operator_never_runs_its_manager(
+    program: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When an operator never awaits `manager.run()`, `start` should raise a TimeoutError that says so."""
     monkeypatch.setattr("informer.testing.deployment._PATIENCE", 20.0)
     async with FakeApiServer() as server:
         deployment = FakeDeployment(server)

@@ -1,4 +1,4 @@
-"""Server-side apply and who owns what. That the answers are a real server's, byte for byte, is shown in `tests/real`."""
+"""Server-side apply and field ownership. tests/real compares the responses with those of a real server."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ async def apply(http: Http, body: object, *, manager: str = "operator", path: st
     return await http("PATCH", path, body, kind=APPLY, fieldManager=manager, **query)
 
 
-async def test_it_creates_then_updates(server: FakeApiServer, http: Http):
-    """When an object is applied, it should be created; applied again as it is, nothing should be written."""
+async def test_apply_creates_then_updates(server: FakeApiServer, http: Http):
+    """When an object is applied repeatedly, it should be created first, and then be updated only if it differs."""
     status, made = await apply(http, widget("a", size=1))
     assert (status, made["spec"]) == (201, {"size": 1})
     assert await apply(http, widget("a", size=1)) == (200, made)
@@ -28,8 +28,8 @@ async def test_it_creates_then_updates(server: FakeApiServer, http: Http):
     assert larger["metadata"]["uid"] == made["metadata"]["uid"]
 
 
-async def test_what_is_no_longer_applied_goes_away(http: Http):
-    """When a field is missing from a later apply, it should go away unless another manager owns it too."""
+async def test_omitted_field_is_removed_unless_shared(http: Http):
+    """When a later apply omits a field, it should be removed unless another field manager also owns it."""
     await apply(http, widget("a", labels={"x": "1"}, mine=1, shared=1))
     await apply(http, widget("a", shared=1), manager="other")
     _, left = await apply(http, widget("a"))
@@ -37,16 +37,16 @@ async def test_what_is_no_longer_applied_goes_away(http: Http):
     assert "labels" not in left["metadata"]
 
 
-async def test_an_emptied_spec_is_refused(http: Http):
-    """When an apply takes away all that is in the spec but keeps the spec, it should be refused: what is left is null."""
+async def test_emptied_spec_is_rejected(http: Http):
+    """When an apply keeps `spec` but removes all its fields, it should be rejected, because `spec` becomes null."""
     await apply(http, widget("a", size=1, inner={"x": 1}))
     assert (await apply(http, widget("a", inner={})))[1]["spec"] == {"inner": None}
     status, refused = await apply(http, widget("a"))
     assert (status, refused["details"]["causes"][0]["field"]) == (422, "spec")
 
 
-async def test_conflicts(server: FakeApiServer, http: Http):
-    """When another manager owns a field, another value should be a 409 that names both, and with `force` a new owner."""
+async def test_conflict_is_rejected_unless_forced(server: FakeApiServer, http: Http):
+    """When an apply changes another manager's field, it should get a 409 that names both, unless it is forced."""
     await apply(http, widget("a", replicas=1, image="x"))
     await http("PATCH", f"{PATH}/a", {"spec": {"replicas": 5}}, kind=MERGE, fieldManager="kubectl-scale")
     status, refused = await apply(http, widget("a", replicas=1, image="y"))
@@ -62,15 +62,15 @@ async def test_conflicts(server: FakeApiServer, http: Http):
     assert entry["manager"] == "operator"
 
 
-async def test_what_a_test_made_conflicts_once(server: FakeApiServer, http: Http):
-    """When an object was never applied before, its fields should belong to who came before the first apply."""
+async def test_directly_created_fields_belong_to_before_first_apply(server: FakeApiServer, http: Http):
+    """When an object has no managedFields, an apply that changes it should conflict with `before-first-apply`."""
     server.create(WIDGETS, widget("a", size=1))
     _, refused = await apply(http, widget("a", size=2))
     assert 'conflict with "before-first-apply"' in refused["message"]
 
 
-async def test_status_is_applied_apart(server: FakeApiServer, http: Http):
-    """When the status is applied, the spec should stay and the status be owned by that writer, and the other way round."""
+async def test_status_and_spec_are_applied_separately(server: FakeApiServer, http: Http):
+    """When either the status or the main resource is applied, it should leave the other unchanged."""
     made = server.create(WIDGETS, widget("a", size=1))
     _, one = await apply(http, widget("a", size=7) | {"status": {"ready": True}}, path=f"{PATH}/a/status")
     assert (one["spec"], one["status"], one["metadata"]["uid"]) == (
@@ -82,8 +82,8 @@ async def test_status_is_applied_apart(server: FakeApiServer, http: Http):
     assert two["status"] == {"ready": True}
 
 
-async def test_the_first_apply_of_a_status_is_about_the_status(server: FakeApiServer, http: Http):
-    """When a status is applied first, whoever came before should own the status and nothing else; without one, nothing be written."""
+async def test_first_status_apply_tracks_only_the_status(server: FakeApiServer, http: Http):
+    """When the first apply is to the status subresource, `before-first-apply` should own only the existing status."""
     made = server.create(WIDGETS, widget("a", size=1))
     assert await apply(http, widget("a"), path=f"{PATH}/a/status") == (200, made)
     server.update(WIDGETS, made | {"status": {"ready": False}})
@@ -94,13 +94,13 @@ async def test_the_first_apply_of_a_status_is_about_the_status(server: FakeApiSe
     assert owned == {"operator": {"f:status"}, "before-first-apply": {"f:status"}}
 
 
-async def test_a_map_becomes_a_list(http: Http):
+async def test_apply_replaces_a_map_with_a_list(http: Http):
     """When a field was a map and is applied as an empty list, it should be that list."""
     await apply(http, widget("a", inner={"x": 1}))
     assert (await apply(http, widget("a", inner=[])))[1]["spec"] == {"inner": []}
 
 
-async def test_the_order_of_conflicts(http: Http):
+async def test_conflicts_list_leaf_fields_before_nested_fields(http: Http):
     """When there are several conflicts, those of a level should come before those below it, as on a real server."""
     path = "/api/v1/namespaces/default/pods/p"
 
@@ -115,7 +115,7 @@ async def test_the_order_of_conflicts(http: Http):
 
 
 async def test_lists_of_built_in_kinds_are_merged_by_key(http: Http):
-    """When two managers apply containers of one pod, each should own its own, and lose only that."""
+    """When two field managers apply containers of one pod, each should add and remove only its own containers."""
     path = "/api/v1/namespaces/default/pods/p"
 
     def pod(*names: str, **more: object) -> dict[str, Any]:
@@ -135,7 +135,7 @@ async def test_lists_of_custom_resources_are_atomic(http: Http):
     assert (await apply(http, widget("a", ports=[{"name": "c"}])))[1]["spec"] == {"ports": [{"name": "c"}]}
 
 
-async def test_yaml(http: Http):
+async def test_apply_accepts_yaml(http: Http):
     """When the body is YAML, it should be understood as JSON is."""
     body = b"apiVersion: example.test/v1\nkind: Widget\nmetadata: {name: a}\nspec:\n  size: 3\n"
     assert (await apply(http, body))[1]["spec"] == {"size": 3}
@@ -154,8 +154,10 @@ async def test_yaml(http: Http):
         (widget("a") | {"metadata": {"name": "a", "uid": "1"}}, {}, 409, "uid mismatch"),
     ],
 )
-async def test_refused_applies(server: FakeApiServer, http: Http, body: object, query: dict, status: int, message: str):
-    """When an apply makes no sense, it should be refused as by a real server, and nothing be stored."""
+async def test_invalid_apply_is_rejected(
+    server: FakeApiServer, http: Http, body: object, query: dict, status: int, message: str
+):
+    """When an apply request is invalid, it should get a real server's error and store nothing."""
     got, answer = await apply(http, body, **query)
     assert got == status
     assert message in answer["message"]

@@ -1,4 +1,4 @@
-"""The fake's `pods/eviction`: the real handler's judgement, in its order."""
+"""The fake `pods/eviction` subresource makes the real handler's checks, in the same order."""
 
 from __future__ import annotations
 
@@ -54,10 +54,10 @@ CASES: dict[str, tuple[list[dict[str, Any]], dict[str, Any], int]] = {
 
 
 @pytest.mark.parametrize(("budgets", "status", "code"), CASES.values(), ids=CASES)
-async def test_judgement(
+async def test_eviction_is_checked_against_pdbs(
     server: FakeApiServer, http: Http, evictions: FakeEvictions, budgets: list[Any], status: Any, code: int
 ) -> None:
-    """When a pod is to be evicted, its budgets should be judged as the real handler does."""
+    """When a pod is evicted, the response should depend on its PDBs and its status as on a real server."""
     for one in budgets:
         server.create(BUDGETS, one)
     add_pod(server, **status)
@@ -69,8 +69,12 @@ async def test_judgement(
         assert [one["reason"] for one in body["details"]["causes"]] == ["DisruptionBudget"]
 
 
-async def test_headroom_is_used_up(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
-    """When an eviction is granted, it should cost headroom, also for a replaced pod (409), but not for a dry run."""
+async def test_eviction_decrements_disruptions_allowed(
+    server: FakeApiServer, http: Http, evictions: FakeEvictions
+) -> None:
+    """When a PDB allows an eviction, it should lose one allowed disruption, even if the UID precondition then fails,
+    but not in a dry run.
+    """
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=2))
     add_pod(server)
 
@@ -87,7 +91,9 @@ async def test_headroom_is_used_up(server: FakeApiServer, http: Http, evictions:
     assert allowed() == 0
 
 
-async def test_a_dry_run_in_the_body(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
+async def test_dry_run_in_delete_options_changes_nothing(
+    server: FakeApiServer, http: Http, evictions: FakeEvictions
+) -> None:
     """When `deleteOptions` ask for a dry run, as kubectl's do, it should keep the pod and the allowed disruptions."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     add_pod(server)
@@ -96,16 +102,20 @@ async def test_a_dry_run_in_the_body(server: FakeApiServer, http: Http, eviction
     assert server.get(BUDGETS, "web")["status"]["disruptionsAllowed"] == 1
 
 
-async def test_the_budget_is_judged_before_the_uid(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
-    """When a replaced pod's budget has no headroom, the answer should be 429 and not 409."""
+async def test_pdb_is_checked_before_the_uid(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
+    """When a PDB blocks the eviction and the UID precondition also fails, the response should be 429, not 409."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     add_pod(server)
     code, _ = await http("POST", PATH, {**EVICTION, "deleteOptions": {"preconditions": {"uid": "other"}}})
     assert code == 429
 
 
-async def test_what_comes_before_the_budgets(server: FakeApiServer, http: Http, evictions: FakeEvictions) -> None:
-    """When a namespace goes, a webhook denies, the server is overloaded or the body is wrong, each should be itself."""
+async def test_failures_unrelated_to_pdbs_have_their_own_responses(
+    server: FakeApiServer, http: Http, evictions: FakeEvictions
+) -> None:
+    """When the pod is missing, a webhook denies the eviction, the namespace is terminating, the server is overloaded or
+    the body is invalid, each case should get its own error.
+    """
     assert (await http("POST", PATH, EVICTION))[0] == 404
     add_pod(server)
     evictions.deny("not now", code=429)
@@ -126,8 +136,8 @@ async def test_what_comes_before_the_budgets(server: FakeApiServer, http: Http, 
 
 
 @pytest.mark.parametrize(("resource", "version", "retry"), [(BUDGETS, "v1", 10), (BETA_BUDGETS, "v1beta1", None)])
-def test_versions(resource: Any, version: str, retry: int | None) -> None:
-    """When the server is old, discovery, the accepted body and the missing Retry-After should be those of its time."""
+def test_eviction_api_follows_the_pdb_api_version(resource: Any, version: str, retry: int | None) -> None:
+    """When PDBs are served as v1 or v1beta1, discovery, the accepted body and the retry delay should match."""
 
     async def main() -> None:
         import aiohttp

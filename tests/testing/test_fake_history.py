@@ -35,7 +35,7 @@ def play(operations: list[tuple[str, bool, int]]) -> tuple[History, list[list[di
 
 
 @given(OPERATIONS)
-def test_every_version_can_be_seen_again(operations: list[tuple[str, bool, int]]):
+def test_every_version_can_be_reconstructed(operations: list[tuple[str, bool, int]]):
     """When nothing is compacted, the state at each version should be what it was."""
     history, states = play(operations)
     assert history.version == len(states) - 1
@@ -44,8 +44,8 @@ def test_every_version_can_be_seen_again(operations: list[tuple[str, bool, int]]
 
 
 @given(OPERATIONS)
-def test_log_leads_from_any_version_to_now(operations: list[tuple[str, bool, int]]):
-    """When a client knows the state at a version, the later changes should lead it to the newest."""
+def test_replaying_the_log_yields_the_current_state(operations: list[tuple[str, bool, int]]):
+    """When the log is replayed from the state at any version, it should yield the current state."""
     history, states = play(operations)
     for version, state in enumerate(states):
         for table, objects in zip(history.tables, state, strict=True):
@@ -60,8 +60,8 @@ def test_log_leads_from_any_version_to_now(operations: list[tuple[str, bool, int
 
 
 @given(OPERATIONS, st.data())
-def test_compaction_and_restore(operations: list[tuple[str, bool, int]], data: st.DataObject):
-    """When history is compacted and restored, versions between should be as they were, and others refused."""
+def test_versions_after_a_compaction_can_be_restored(operations: list[tuple[str, bool, int]], data: st.DataObject):
+    """When the history is compacted, the remaining versions should be restorable, and future ones be rejected."""
     history, states = play(operations)
     floor = data.draw(st.integers(0, history.version))
     history.compact(floor)
@@ -92,8 +92,10 @@ def without_null(value):
 
 
 @given(JSON, JSON)
-def test_merge_patch_law(target, patch):
-    """When a patch is applied twice, it should be as once; and a patch of an empty target is the patch without nulls."""
+def test_merge_patch_is_idempotent(target, patch):
+    """When a merge patch is applied a second time, it should change nothing. Without a target, the result should be the
+    patch without its nulls.
+    """
     once = merge_patch(target, patch)
     assert merge_patch(once, patch) == once
     assert merge_patch(None, patch) == without_null(patch)
@@ -114,7 +116,7 @@ def test_merge_patch_law(target, patch):
         ({}, {"a": {"bb": {"ccc": None}}}, {"a": {"bb": {}}}),
     ],
 )
-def test_merge_patch_examples(target, patch, expected):
+def test_merge_patch_matches_the_rfc_examples(target, patch, expected):
     """When RFC 7396's examples are applied, the results should be the RFC's."""
     before = json.dumps(target)
     assert merge_patch(target, patch) == expected
@@ -149,7 +151,7 @@ def test_merge_patch_examples(target, patch, expected):
         ({"l": [1, 2]}, [{"op": "remove", "path": "/l/-1"}, {"op": "add", "path": "/l/01", "value": 3}], {"l": [1, 3]}),
     ],
 )
-def test_json_patch_examples(target, steps, expected):
+def test_json_patch_matches_the_api_server(target, steps, expected):
     """When operations are applied, the result should be the API server's, and the target stay as it was."""
     before = json.dumps(target)
     assert json_patch(target, steps) == expected
@@ -176,7 +178,7 @@ def test_json_patch_examples(target, steps, expected):
         {"op": "copy", "from": "/x/y", "path": "/a"},
     ],
 )
-def test_json_patch_refusals(step):
+def test_failed_json_patch_leaves_the_target_unchanged(step):
     """When an operation cannot be applied, it should raise and leave the target as it was."""
     target = {"a": 1, "l": [1]}
     with pytest.raises(PatchError):

@@ -25,7 +25,7 @@ def _leases(server: FakeApiServer) -> None:
 
 
 async def test_one_of_two_candidates_wins(http: Http):
-    """When two candidates write what they read, the second should get a 409, by PUT as by PATCH."""
+    """When two candidates write the same version of a Lease, the second should get a 409, by PUT or by PATCH."""
     assert (await http("GET", f"{PATH}/a"))[0] == 404
     status, made = await http("POST", PATH, lease(holderIdentity="one", leaseTransitions=0))
     assert status == 201
@@ -40,8 +40,8 @@ async def test_one_of_two_candidates_wins(http: Http):
     assert (await http("GET", f"{PATH}/a"))[1] == renewed
 
 
-async def test_no_blind_writes(http: Http):
-    """When a PUT names no version, it should be refused if the lease exists, and create it if not."""
+async def test_put_without_a_version_only_creates(http: Http):
+    """When a PUT has no resourceVersion, it should create a missing Lease, but be rejected for an existing one."""
     status, made = await http("PUT", f"{PATH}/a", lease(holderIdentity="one"))
     assert (status, made["spec"]) == (201, {"holderIdentity": "one"})
     status, refused = await http("PUT", f"{PATH}/a", lease(holderIdentity="two"))
@@ -52,18 +52,18 @@ async def test_no_blind_writes(http: Http):
     "time", ["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.123Z", "2026-01-01T00:00:00.000000", "soon", 1]
 )
 async def test_times_need_microseconds(http: Http, time: object):
-    """When a time has not exactly six digits after its point, or no zone, the lease should be refused."""
+    """When a timestamp lacks six fractional digits or a time zone, the Lease should be rejected."""
     assert (await http("POST", PATH, lease(renewTime=time)))[0] == 400
 
 
 async def test_times_come_back_in_utc(http: Http):
-    """When a time has an offset, it should be answered in UTC."""
+    """When a timestamp has a time zone offset, it should be returned in UTC."""
     _, made = await http("POST", PATH, lease(renewTime="2026-01-01T02:00:00.000000+02:00"))
     assert made["spec"]["renewTime"] == "2026-01-01T00:00:00.000000Z"
 
 
 @pytest.mark.parametrize("spec", [{"leaseDurationSeconds": 0}, {"leaseTransitions": -1}])
-async def test_impossible_numbers(http: Http, spec: dict[str, int]):
-    """When a number makes no sense, the lease should be refused."""
+async def test_out_of_range_numbers_are_rejected(http: Http, spec: dict[str, int]):
+    """When the duration is zero or the transition count is negative, the Lease should be rejected with 422."""
     status, refused = await http("POST", PATH, lease(**spec))
     assert (status, refused["details"]["causes"][0]["field"]) == (422, f"spec.{next(iter(spec))}")

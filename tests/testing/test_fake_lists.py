@@ -15,7 +15,7 @@ def names(body: dict) -> list[str]:
 
 
 async def test_list_has_the_servers_shape(server: FakeApiServer, http: Http):
-    """When objects are listed, it should send the list's kind and version, and items without kind and apiVersion."""
+    """When custom resources are listed, the response should have the list's kind, its versions and whole items."""
     created = server.create(WIDGETS, widget("a", tier="x"))
     status, body = await http("GET", PATH)
     assert status == 200
@@ -27,7 +27,7 @@ async def test_list_has_the_servers_shape(server: FakeApiServer, http: Http):
 
 
 async def test_items_of_built_in_kinds_carry_no_type(server: FakeApiServer, http: Http):
-    """When a built-in kind is listed, only the list should say kind and apiVersion, unless the test wants it otherwise."""
+    """When a built-in kind is listed, its items should omit kind and apiVersion, unless `typed_items` is set."""
     server.create(PODS, {"metadata": {"name": "a"}})
     _, body = await http("GET", "/api/v1/pods")
     assert list(body) == ["kind", "apiVersion", "metadata", "items"]
@@ -40,8 +40,8 @@ async def test_items_of_built_in_kinds_carry_no_type(server: FakeApiServer, http
 
 
 @pytest.mark.parametrize("resource", [WIDGETS, PODS])
-async def test_metadata_alone(server: FakeApiServer, http: Http, resource: Resource):
-    """When only metadata is asked for, objects should have nothing else, listed or watched, as from a real server."""
+async def test_metadata_only_requests_omit_other_fields(server: FakeApiServer, http: Http, resource: Resource):
+    """When a LIST or WATCH requests PartialObjectMetadata, its objects should have no spec."""
     server.create(resource, {"metadata": {"name": "a"}, "spec": {"secret": 1}})
     accept = {"Accept": "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"}
     async with http.session.get(resource.path(), headers=accept) as answer:
@@ -58,8 +58,8 @@ async def test_metadata_alone(server: FakeApiServer, http: Http, resource: Resou
         assert [set(one) for one in informer.lister.list()] == [{"kind", "apiVersion", "metadata"}] * 2
 
 
-async def test_custom_resources_are_sorted(server: FakeApiServer, http: Http):
-    """When a custom resource is answered, its members should come in alphabetical order, at every level."""
+async def test_fields_of_custom_resources_are_sorted(server: FakeApiServer, http: Http):
+    """When a custom resource is returned, its fields should be in alphabetical order."""
     server.create(WIDGETS, {"spec": {"b": [{"d": 1, "c": 2}], "a": "<&>"}, **widget("a")} | {"zeta": 1, "alpha": 1.0})
     async with http.session.get(PATH) as answer:
         text = await answer.text()
@@ -77,8 +77,10 @@ async def test_custom_resources_are_sorted(server: FakeApiServer, http: Http):
         (200_000, {"Content-Length", "Content-Encoding", "Vary"}),
     ],
 )
-async def test_length_and_compression(server: FakeApiServer, http: Http, size: int, headers: set[str]):
-    """When an answer grows, it should be sent in chunks, and above 128 KiB compressed for a client that can read it."""
+async def test_large_responses_are_chunked_or_compressed(
+    server: FakeApiServer, http: Http, size: int, headers: set[str]
+):
+    """When a response is large, it should be chunked, and above 128 KiB be compressed if the client accepts gzip."""
     server.create(WIDGETS, widget("a", text="x" * size))
     always = {"Audit-Id", "Cache-Control", "Content-Type", "Date"}
     async with http.session.get(PATH, headers={"Accept-Encoding": "gzip"}) as answer:
@@ -92,15 +94,17 @@ async def test_length_and_compression(server: FakeApiServer, http: Http, size: i
 @pytest.mark.parametrize(
     ("agent", "query", "lines"), [("curl/8", "", 2), ("curl/8", "?pretty=0", 1), ("x", "?pretty=1", 2)]
 )
-async def test_indented_for_people(server: FakeApiServer, http: Http, agent: str, query: str, lines: int):
-    """When curl or a browser asks, or the URL says so, the JSON should be indented."""
+async def test_json_is_indented_for_curl_or_on_request(
+    server: FakeApiServer, http: Http, agent: str, query: str, lines: int
+):
+    """When the client is curl or sets `pretty=1`, the JSON should be indented, unless it sets `pretty=0`."""
     async with http.session.get(PATH + query, headers={"User-Agent": agent}) as answer:
         assert len((await answer.text()).splitlines()) >= lines
         assert (await answer.text()).endswith("\n") is (lines == 1)
 
 
-async def test_scopes(server: FakeApiServer, http: Http):
-    """When a namespace is named, only its objects should come; cluster-scoped resources know none."""
+async def test_namespace_limits_a_list(server: FakeApiServer, http: Http):
+    """When a LIST names a namespace, it should return only its objects, or 404 for a cluster-scoped resource."""
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b", namespace="team-b"))
     server.create(CLUSTERS, {"metadata": {"name": "c"}})
@@ -124,8 +128,8 @@ async def test_scopes(server: FakeApiServer, http: Http):
         ({"fieldSelector": "spec.nodeName=n1", "labelSelector": "app=web"}, ["a"]),
     ],
 )
-async def test_selectors(server: FakeApiServer, http: Http, query: dict[str, str], expected: list[str]):
-    """When selectors are given, it should list what they choose."""
+async def test_selectors_filter_a_list(server: FakeApiServer, http: Http, query: dict[str, str], expected: list[str]):
+    """When a LIST has label or field selectors, it should return only the matching objects."""
     server.create(WIDGETS, widget("a", labels={"app": "web"}, nodeName="n1"))
     server.create(WIDGETS, widget("b", labels={"app": "db"}))
     server.create(WIDGETS, widget("c", namespace="team-b", labels={"app": "web"}))
@@ -153,8 +157,8 @@ async def test_pages_come_from_one_snapshot(server: FakeApiServer, http: Http):
     assert len(server.lists(WIDGETS)) == 3
 
 
-async def test_expired_token(server: FakeApiServer, http: Http):
-    """When the snapshot of a token is compacted, it should answer 410 with a token for the inconsistent remainder."""
+async def test_expired_continue_token_gets_410_and_a_new_token(server: FakeApiServer, http: Http):
+    """When a continue token has expired, it should get a 410 with a token that continues from the latest state."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
     _, one = await http("GET", PATH, limit="1")
@@ -168,8 +172,8 @@ async def test_expired_token(server: FakeApiServer, http: Http):
     assert rest["metadata"]["resourceVersion"] == server.resource_version
 
 
-async def test_zero_knows_no_pages(server: FakeApiServer, http: Http):
-    """When version 0 is asked for, the watch cache's answer should ignore the limit."""
+async def test_version_zero_ignores_the_limit(server: FakeApiServer, http: Http):
+    """When a LIST has resourceVersion=0, it should ignore the limit, as the watch cache does."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
     _, body = await http("GET", PATH, resourceVersion="0", limit="1")
@@ -177,8 +181,8 @@ async def test_zero_knows_no_pages(server: FakeApiServer, http: Http):
     assert body["metadata"]["continue"] == ""
 
 
-async def test_versions_of_a_list(server: FakeApiServer, http: Http):
-    """When a version is given, it should mean "not older", or exactly that one when asked so or with a limit."""
+async def test_list_version_is_exact_only_on_request_or_with_a_limit(server: FakeApiServer, http: Http):
+    """When a LIST has a resourceVersion, it should mean NotOlderThan by default, and Exact if there is a limit."""
     server.create(WIDGETS, widget("a"))
     then = server.resource_version
     server.create(WIDGETS, widget("b"))
@@ -207,8 +211,8 @@ async def test_versions_of_a_list(server: FakeApiServer, http: Http):
     assert (await http("GET", PATH, resourceVersion=then))[0] == 200
 
 
-async def test_version_ahead_of_the_server(server: FakeApiServer, http: Http):
-    """When the version is ahead, it should answer 504 with the cause that tells it from a plain timeout."""
+async def test_future_version_gets_504(server: FakeApiServer, http: Http):
+    """When a LIST requests a future version, it should get a 504 with the cause ResourceVersionTooLarge."""
     status, body = await http("GET", PATH, resourceVersion="999")
     assert status == 504
     assert body == {
@@ -241,8 +245,8 @@ async def test_version_ahead_of_the_server(server: FakeApiServer, http: Http):
         ({"sendInitialEvents": "true"}, 422, "sendInitialEvents is forbidden for list"),
     ],
 )
-async def test_refused_options(http: Http, query: dict[str, str], status: int, message: str):
-    """When options make no sense, it should refuse them with the server's status and reason."""
+async def test_invalid_list_options_are_rejected(http: Http, query: dict[str, str], status: int, message: str):
+    """When the options of a LIST are invalid, it should be rejected with a real server's status and reason."""
     got, body = await http("GET", PATH, **query)
     assert got == status
     assert message in body["message"]
@@ -263,8 +267,8 @@ async def test_refused_options(http: Http, query: dict[str, str], status: int, m
     ],
 )
 @pytest.mark.parametrize("watch", [False, True])
-async def test_field_selectors_of_built_in_kinds(kind: str, selector: str, message: str, watch: bool):
-    """When a built-in kind is not selected by such a field, it should refuse that; a CRD may declare any field."""
+async def test_built_in_kinds_reject_unsupported_field_selectors(kind: str, selector: str, message: str, watch: bool):
+    """When a field selector names an unsupported field, it should be rejected, except for a custom resource."""
     resource = Resource.parse(kind)
     async with FakeApiServer([resource]) as server, server.api_client() as api:
         source = ApiListerWatcher(api, resource, field_selector=selector)
@@ -282,8 +286,8 @@ async def test_field_selectors_of_built_in_kinds(kind: str, selector: str, messa
             assert not message
 
 
-async def test_version_with_a_token(server: FakeApiServer, http: Http):
-    """When a version comes with a continue token, it should be refused."""
+async def test_version_with_a_continue_token_is_rejected(server: FakeApiServer, http: Http):
+    """When a LIST has both a resourceVersion and a continue token, it should be rejected with 400."""
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b"))
     _, one = await http("GET", PATH, limit="1")
@@ -292,7 +296,7 @@ async def test_version_with_a_token(server: FakeApiServer, http: Http):
 
 
 async def test_bytes_are_served_as_they_are(server: FakeApiServer, http: Http):
-    """When bytes were stored raw, they should come back untouched, also what is no object at all."""
+    """When `put_raw` has stored bytes, a LIST should return them unchanged, even if they are not a JSON object."""
     version = server.put_raw(
         WIDGETS, "a", lambda rv: b'{"metadata":{"name":"a","resourceVersion":"%s"}, "spec":1e400}' % rv.encode()
     )
@@ -309,8 +313,8 @@ async def test_bytes_are_served_as_they_are(server: FakeApiServer, http: Http):
     assert server.objects(WIDGETS, label_selector="x") == []
 
 
-async def test_unknown_resources(server: FakeApiServer, http: Http):
-    """When nobody serves the path, it should be the 404 Status of a missing resource."""
+async def test_unknown_resource_gets_404(server: FakeApiServer, http: Http):
+    """When a resource is not served, a request should get 404, and a direct call should raise LookupError."""
     status, body = await http("GET", "/apis/example.test/v1/gadgets")
     assert (status, body["code"], body["reason"]) == (404, 404, "NotFound")
     assert body["message"] == "the server could not find the requested resource"
@@ -318,7 +322,7 @@ async def test_unknown_resources(server: FakeApiServer, http: Http):
         server.create(PODS.parse("gadgets.v1"), {"metadata": {"name": "a"}})
 
 
-async def test_core_group(server: FakeApiServer, http: Http):
+async def test_core_group_is_served_under_api(server: FakeApiServer, http: Http):
     """When a resource is in the core group, it should be found under /api."""
     server.create(PODS, {"metadata": {"name": "p"}})
     status, body = await http("GET", "/api/v1/namespaces/default/pods/p")

@@ -18,7 +18,7 @@ EVENTS = Resource("", "v1", "events", kind="Event")
 PATH = "/apis/example.test/v1/namespaces/team-a/widgets"
 
 
-async def test_what_was_asked_for(server: FakeApiServer, http: Http):
+async def test_role_grants_exactly_the_requested_verbs(server: FakeApiServer, http: Http):
     """When a program has run, the role should allow each of its verbs, on the subresource it was for, and nothing else."""
     server.add_resource(LEASES)
     server.create(WIDGETS, widget("a"))  # by the test
@@ -41,8 +41,8 @@ async def test_what_was_asked_for(server: FakeApiServer, http: Http):
     }
 
 
-async def test_apply_creates(server: FakeApiServer, http: Http):
-    """When an apply found nothing, the role should allow to create as well; when it only changes things, it should not."""
+async def test_role_grants_create_only_if_an_apply_created(server: FakeApiServer, http: Http):
+    """When an apply creates an object, the role should grant `create` as well as `patch`, and otherwise only `patch`."""
     server.create(WIDGETS, widget("b"))
     kind = "application/apply-patch+yaml"
     await http("PATCH", f"{PATH}/b", widget("b"), kind=kind, fieldManager="m")
@@ -51,8 +51,8 @@ async def test_apply_creates(server: FakeApiServer, http: Http):
     assert yaml.safe_load(server.role("x"))["rules"][0]["verbs"] == ["create", "patch"]
 
 
-async def test_what_follows(server: FakeApiServer, http: Http):
-    """When a test ends before a lease is renewed or an Event repeated, the role should allow it: a leader would end after 10 s."""
+async def test_role_covers_lease_renewals_and_repeated_events(server: FakeApiServer, http: Http):
+    """When a program has only created a Lease and an Event, the role should also grant their later updates."""
     server.add_resource(LEASES)
     server.add_resource(EVENTS)
     await http("POST", "/apis/coordination.k8s.io/v1/namespaces/ops/leases", {"metadata": {"name": "x"}})
@@ -61,8 +61,8 @@ async def test_what_follows(server: FakeApiServer, http: Http):
     assert verbs == {"leases": ["create", "update"], "events": ["create", "patch"]}
 
 
-async def test_one_namespace(server: FakeApiServer, http: Http):
-    """When a namespace is given, it should be a Role there, or an error that names the request it cannot allow."""
+async def test_namespaced_role_rejects_cluster_wide_requests(server: FakeApiServer, http: Http):
+    """When `role` gets a namespace, it should return a Role, or raise an error that names a request outside it."""
     assert yaml.safe_load(server.role("x", namespace="team-a"))["rules"] == []
     await http("GET", PATH)
     role = yaml.safe_load(server.role("x", namespace="team-a"))
@@ -72,7 +72,7 @@ async def test_one_namespace(server: FakeApiServer, http: Http):
         server.role("x", namespace="team-a")
 
 
-async def test_the_lease_of_a_deployment():
+async def test_namespaced_role_covers_the_lease_of_a_deployment():
     """When a FakeDeployment has run, a Role in any namespace should cover its Lease, but no other Lease in `default`."""
 
     async def operate(manager):
@@ -94,8 +94,8 @@ async def test_the_lease_of_a_deployment():
             await deployment.stop()
 
 
-async def test_the_events_of_a_manager(server: FakeApiServer):
-    """When a manager has run and met no unreadable object, the role should still allow the Event that it would write."""
+async def test_role_always_covers_the_events_of_a_manager(server: FakeApiServer):
+    """When a `Manager` has run without recording an Event, the role should still allow recording Events."""
     async with managing(server.api_client()) as manager:
         await manager.factory.informer(WIDGETS, namespace="team-a").wait_for_sync()
     for role in (server.role("x"), server.role("x", namespace="team-a")):

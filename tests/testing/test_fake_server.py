@@ -25,7 +25,7 @@ PATH = "/apis/example.test/v1/widgets"
 
 
 async def test_requests_are_recorded(server: FakeApiServer, http: Http):
-    """When requests come, each should be recorded with what it asked for, when, and how it was answered."""
+    """When requests arrive, each should be recorded with its target, its time and the status of its response."""
     await asyncio.sleep(5)
     await http("GET", "/apis/example.test/v1/namespaces/team-a/widgets/a%20b", x="1")
     await http("POST", "/api/v1/namespaces/ns/pods/p/eviction", {"a": 1})
@@ -49,7 +49,7 @@ async def test_requests_are_recorded(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("value", ["1", "true", "True", "t"])
-async def test_watch_is_a_go_bool(server: FakeApiServer, http: Http, value: str):
+async def test_watch_parameter_accepts_go_spellings_of_true(server: FakeApiServer, http: Http, value: str):
     """When watch is any of Go's spellings of true, it should be a watch."""
     async with http.session.get(PATH, params={"watch": value, "timeoutSeconds": "1"}) as answer:
         assert await answer.read() == b""
@@ -58,15 +58,15 @@ async def test_watch_is_a_go_bool(server: FakeApiServer, http: Http, value: str)
 
 
 async def test_credentials_are_not_recorded(server: FakeApiServer, http: Http):
-    """When credentials are sent, they should appear nowhere in the log."""
+    """When a request has credentials, they should not appear in `server.requests`."""
     async with http.session.get(PATH, headers={"Authorization": "Bearer s3cret", "Cookie": "s3cret"}):
         pass
     assert "s3cret" not in repr(server.requests)
     assert "user-agent" in server.requests[0].headers
 
 
-async def test_tokens(server: FakeApiServer, http: Http):
-    """When tokens are set, others should get 401; an open watch should go on."""
+async def test_unknown_token_gets_401(server: FakeApiServer, http: Http):
+    """When `tokens` is set, new requests without such a token should get 401, and open watches should continue."""
     server.tokens = {"t1"}
     assert await http("GET", PATH) == (
         401,
@@ -94,8 +94,8 @@ async def test_tokens(server: FakeApiServer, http: Http):
             assert refused.status == 401
 
 
-async def test_forbidden(server: FakeApiServer, http: Http):
-    """When a verb is forbidden, it should be the 403 of RBAC until it is allowed again."""
+async def test_forbidden_verb_gets_403_until_allowed(server: FakeApiServer, http: Http):
+    """When a verb is forbidden, its requests should get RBAC's 403 until `allow` is called."""
     server.forbid(WIDGETS, "list", "watch")
     status, body = await http("GET", PATH)
     assert (status, body["reason"], body["details"]) == (403, "Forbidden", {"group": "example.test", "kind": "widgets"})
@@ -117,8 +117,8 @@ async def test_forbidden(server: FakeApiServer, http: Http):
     assert (await http("GET", PATH))[0] == 200
 
 
-async def test_discovery(server: FakeApiServer, http: Http):
-    """When a client asks what there is, it should find the groups, versions and resources served."""
+async def test_discovery_lists_the_served_resources(server: FakeApiServer, http: Http):
+    """When a client reads the discovery documents, it should find the served groups, versions and resources."""
     assert (await http("GET", "/api"))[1]["versions"] == ["v1"]
     groups = (await http("GET", "/apis"))[1]["groups"]
     assert [group["name"] for group in groups] == ["example.test"]
@@ -137,8 +137,8 @@ async def test_discovery(server: FakeApiServer, http: Http):
     assert (await http("GET", "/nope"))[0] == 404
 
 
-async def test_subresources(server: FakeApiServer, http: Http):
-    """When a subresource has a handler, POSTs should reach it with the call, and its answers and refusals the client."""
+async def test_subresource_handler_serves_post_requests(server: FakeApiServer, http: Http):
+    """When a subresource has a handler, it should receive POST requests, and the client its responses and errors."""
     calls: list[SubresourceCall] = []
 
     async def evict(call: SubresourceCall) -> tuple[int, object]:
@@ -162,8 +162,8 @@ async def test_subresources(server: FakeApiServer, http: Http):
     assert (await http("POST", f"{path}/p/binding", {}))[0] == 404
 
 
-async def test_removed_and_added_again(server: FakeApiServer, http: Http):
-    """When a CRD is deleted, objects and watches should end and paths be 404; afterwards it begins a new life."""
+async def test_removed_resource_gets_404_until_added_again(server: FakeApiServer, http: Http):
+    """When a resource is removed, its objects should be deleted, its watches end, and requests get 404."""
     uid = server.create(WIDGETS, widget("a"))["metadata"]["uid"]
     async with http.watch(resourceVersion=server.resource_version) as answer:
         server.remove_resource(WIDGETS)
@@ -177,8 +177,8 @@ async def test_removed_and_added_again(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_client_that_connects_as_it_stops(server: FakeApiServer, turns: int) -> None:
-    """When a client connects while the server stops, its connection should be cut as all others, at whatever moment it comes."""
+async def test_stop_closes_a_connection_that_is_still_opening(server: FakeApiServer, turns: int) -> None:
+    """When a client is connecting while the server stops, its connection should be closed too."""
     loop = asyncio.get_running_loop()
     with socket.socket() as client:
         client.setblocking(False)
@@ -192,8 +192,8 @@ async def test_a_client_that_connects_as_it_stops(server: FakeApiServer, turns: 
                 assert await loop.sock_recv(client, 1) == b""
 
 
-async def test_stop_and_start_again(server: FakeApiServer, http: Http):
-    """When the server stops, connections should break and be refused; started again, port and data should be the same."""
+async def test_restart_keeps_the_port_and_the_objects(server: FakeApiServer, http: Http):
+    """When the server is stopped and restarted, it should break all connections but keep its port and its objects."""
     server.create(WIDGETS, widget("a"))
     url = server.url
     async with http.watch(resourceVersion=server.resource_version) as answer:
@@ -210,7 +210,7 @@ async def test_stop_and_start_again(server: FakeApiServer, http: Http):
     assert (await http("GET", PATH))[1]["items"][0]["metadata"]["name"] == "a"
 
 
-async def test_two_servers_side_by_side():
+async def test_two_servers_are_independent():
     """When two servers run, each should have its own port and objects."""
     async with FakeApiServer([WIDGETS]) as one, FakeApiServer([WIDGETS]) as two:
         one.create(WIDGETS, widget("a"))
@@ -221,8 +221,8 @@ async def test_two_servers_side_by_side():
 @pytest.mark.parametrize(
     "fault", [faults.NoAnswer(), faults.Script(b"x", End.STALL), faults.Delay(1e6), faults.Drip(0.001), faults.Pass()]
 )
-def test_closing_leaves_nothing(fault: faults.Fault):
-    """When the server is closed in the middle of anything, no task should be left, and no time be needed."""
+def test_stop_during_a_fault_leaves_no_task(fault: faults.Fault):
+    """When the server stops while a fault handles a request, it should stop immediately and leave no task."""
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
@@ -241,7 +241,7 @@ def test_closing_leaves_nothing(fault: faults.Fault):
     run(main())
 
 
-async def test_wait_until_tells_what_was_asked(server: FakeApiServer, http: Http):
+async def test_wait_until_timeout_lists_the_last_requests(server: FakeApiServer, http: Http):
     """When the awaited condition does not come true, the error should show the last requests."""
     await http("GET", "/version")
     with pytest.raises(TimeoutError, match="/version"):
@@ -249,14 +249,14 @@ async def test_wait_until_tells_what_was_asked(server: FakeApiServer, http: Http
     assert asyncio.get_running_loop().time() == 1005
 
 
-async def test_dates_move_with_the_loop(server: FakeApiServer, http: Http):
+async def test_date_header_follows_virtual_time(server: FakeApiServer, http: Http):
     """When virtual time passes, the Date header should move with it."""
     await asyncio.sleep(3600)
     async with http.session.get(PATH) as answer:
         assert answer.headers["Date"] == "Thu, 01 Jan 2026 01:00:00 GMT"
 
 
-async def test_kubeconfig(server: FakeApiServer, tmp_path: Path):
+async def test_kubeconfig_has_the_url_and_the_token(server: FakeApiServer, tmp_path: Path):
     """When a kubeconfig is written, kubernetes-asyncio should find server and token in it."""
     from kubernetes_asyncio import client, config
 
@@ -296,7 +296,7 @@ async def test_kubectl_works(server: FakeApiServer, tmp_path: Path):
     assert [obj["metadata"]["name"] for obj in server.objects(WIDGETS)] == ["b"]
 
 
-async def test_guessed_kind(http: Http, server: FakeApiServer):
+async def test_missing_kind_is_guessed_from_the_plural(http: Http, server: FakeApiServer):
     """When a resource has no kind, one should be guessed from its plural."""
     server.add_resource(Resource("", "v1", "nodes", namespaced=False))
     assert server.create(Resource("", "v1", "nodes", namespaced=False), {"metadata": {"name": "n"}})["kind"] == "Node"
@@ -306,15 +306,19 @@ async def test_guessed_kind(http: Http, server: FakeApiServer):
 @pytest.mark.skipif(
     not hasattr(Configuration(), "trust_env"), reason="this kubernetes-asyncio always asks the proxy of the environment"
 )
-async def test_behind_a_proxy(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the environment names a proxy, as a company's build machines do, the client should not ask it for this server."""
+async def test_client_ignores_the_proxy_of_the_environment(
+    server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When `http_proxy` is set, the client from `api_client` should still connect directly."""
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     async with server.api_client() as client:
         assert await CoreV1Api(client).list_pod_for_all_namespaces()
 
 
-async def test_clients_are_cheap(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a client connects, it should not read the certificates of the machine, which takes longer than most tests."""
+async def test_client_does_not_load_system_ca_certificates(
+    server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a client connects, it should not load the system's CA certificates, because that is slow."""
 
     def read(context: ssl.SSLContext, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> None:
         raise AssertionError("the certificates of the machine were read")
@@ -324,8 +328,8 @@ async def test_clients_are_cheap(server: FakeApiServer, monkeypatch: pytest.Monk
         assert await CoreV1Api(client).list_pod_for_all_namespaces()
 
 
-async def test_no_address_yet() -> None:
-    """When a client is asked for before the server is started, the error should say so, and not name port 0 later."""
+async def test_api_client_raises_before_the_first_start() -> None:
+    """When `api_client` is called before the server has started, it should raise an error that says so."""
     server = FakeApiServer([PODS])
     with pytest.raises(RuntimeError, match="start it first"):
         server.api_client()
@@ -334,7 +338,7 @@ async def test_no_address_yet() -> None:
     assert server.url.startswith("http://127.0.0.1:")  # the port is kept
 
 
-def test_a_loop_without_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_restarts_on_a_loop_without_remove_reader(monkeypatch: pytest.MonkeyPatch) -> None:
     """When the event loop has no `remove_reader`, like the default loop of Windows, the server should still restart."""
 
     def unsupported(_fd: int) -> None:
@@ -351,7 +355,7 @@ def test_a_loop_without_readers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("iterations", range(6))
-async def test_a_stop_during_a_connect(iterations: int, caplog: pytest.LogCaptureFixture) -> None:
+async def test_stop_during_an_accept_logs_nothing(iterations: int, caplog: pytest.LogCaptureFixture) -> None:
     """When the server stops at any stage of accepting a connection, it should cut it, and asyncio should log nothing."""
     async with FakeApiServer() as server:
         with socket.create_connection(("127.0.0.1", int(server.url.rpartition(":")[2])), timeout=60) as client:

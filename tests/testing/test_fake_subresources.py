@@ -1,4 +1,4 @@
-"""`scale` and `log`, as a program calls them. tests/real compares the answers with a real server's."""
+"""The `scale` and `log` subresources. tests/real compares the responses with those of a real server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DEPLOYMENTS = Resource("apps", "v1", "deployments", kind="Deployment")
 MERGE = "application/merge-patch+json"
 
 
-async def test_a_program_that_scales_and_reads_logs(server: FakeApiServer):
+async def test_scale_and_log_are_served_and_appear_in_the_role(server: FakeApiServer):
     """When a program scales a Deployment and reads a log, it should be served, and the role should allow both."""
     server.add_resource(DEPLOYMENTS)
     server.create(DEPLOYMENTS, {"metadata": {"name": "d"}, "spec": {"replicas": 1}})
@@ -38,7 +38,7 @@ async def test_a_program_that_scales_and_reads_logs(server: FakeApiServer):
 
 
 async def test_a_custom_resource_has_a_scale_on_request(server: FakeApiServer, http: Http):
-    """When a custom resource is added with `scale=True`, it should have one; without, it should not."""
+    """When a custom resource is added, it should have the `scale` subresource only with `scale=True`."""
     pools = Resource("example.test", "v1", "pools", kind="Pool")
     server.add_resource(pools, scale=True)
     server.create(pools, widget("a"))

@@ -18,8 +18,8 @@ def loop_time() -> float:
 STREAM = {"sendInitialEvents": "true", "resourceVersionMatch": "NotOlderThan", "allowWatchBookmarks": "true"}
 
 
-async def test_events_after_a_version(server: FakeApiServer, http: Http):
-    """When a watch begins at a version, it should bring exactly the later events, past and live, with whole objects."""
+async def test_watch_sends_exactly_the_events_after_its_version(server: FakeApiServer, http: Http):
+    """When a watch starts from a version, it should send exactly the later events, with whole objects."""
     server.create(WIDGETS, widget("a"))
     version = server.resource_version
     server.create(WIDGETS, widget("b"))
@@ -38,7 +38,7 @@ async def test_events_after_a_version(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("version", ["", "0"])
-async def test_watch_from_nowhere(server: FakeApiServer, http: Http, version: str):
+async def test_watch_without_a_version_starts_with_existing_objects(server: FakeApiServer, http: Http, version: str):
     """When no version is given, the present objects should come first, as ADDED."""
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b"))
@@ -46,8 +46,8 @@ async def test_watch_from_nowhere(server: FakeApiServer, http: Http, version: st
         assert [(kind, name) for kind, name, _ in await events(answer)] == [("ADDED", "a"), ("ADDED", "b")]
 
 
-async def test_selection_is_a_border(server: FakeApiServer, http: Http):
-    """When objects cross the border of a selector, it should be ADDED on entry and DELETED, with its old state, on exit."""
+async def test_entering_or_leaving_a_selector_sends_added_or_deleted(server: FakeApiServer, http: Http):
+    """When an object starts or stops matching a selector, the watch should send ADDED, or DELETED with its old state."""
     server.create(WIDGETS, widget("a", labels={"app": "db"}))
     async with http.watch(
         resourceVersion=server.resource_version, labelSelector="app=web", timeoutSeconds="9"
@@ -71,7 +71,7 @@ async def test_selection_is_a_border(server: FakeApiServer, http: Http):
         assert await event(answer) is None
 
 
-async def test_namespace_and_fields(server: FakeApiServer, http: Http):
+async def test_watch_filters_by_namespace_and_field_selector(server: FakeApiServer, http: Http):
     """When a watch has a namespace and a field selector, only such objects should come."""
     path = "/apis/example.test/v1/namespaces/team-b/widgets"
     async with http.watch(path, resourceVersion="1", fieldSelector="metadata.name=b", timeoutSeconds="5") as answer:
@@ -81,8 +81,8 @@ async def test_namespace_and_fields(server: FakeApiServer, http: Http):
         assert [(kind, name) for kind, name, _ in await events(answer)] == [("ADDED", "b")]
 
 
-async def test_bookmarks(server: FakeApiServer, http: Http):
-    """When bookmarks are allowed, one should come each period and one before the end, with the newest version of all."""
+async def test_bookmarks_are_sent_periodically_and_before_the_timeout(server: FakeApiServer, http: Http):
+    """When a watch allows bookmarks, it should get the latest version periodically and shortly before its timeout."""
     server.watch_rules.bookmark_period = 60
     async with http.watch(resourceVersion="1", allowWatchBookmarks="true", timeoutSeconds="150") as answer:
         seen = []
@@ -95,22 +95,22 @@ async def test_bookmarks(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize(("allowed", "period"), [("false", 10.0), ("true", None)])
-async def test_no_bookmarks(server: FakeApiServer, http: Http, allowed: str, period: float | None):
-    """When bookmarks are not allowed, or the server has none, none should come."""
+async def test_disabled_bookmarks_are_not_sent(server: FakeApiServer, http: Http, allowed: str, period: float | None):
+    """When the client or the server disables bookmarks, the watch should send none."""
     server.watch_rules.bookmark_period = period
     async with http.watch(resourceVersion="1", allowWatchBookmarks=allowed, timeoutSeconds="100") as answer:
         assert await events(answer) == []
 
 
 async def test_server_limits_an_endless_watch(server: FakeApiServer, http: Http):
-    """When a client sets no limit, the server should end the watch within its own."""
+    """When a watch has no `timeoutSeconds`, the server should end it after 30 to 60 minutes."""
     async with http.watch(resourceVersion="1") as answer:
         assert await events(answer) == []
     assert 1800 <= loop_time() - 1000 <= 3600
 
 
-async def test_expired_version(server: FakeApiServer, http: Http):
-    """When the version is compacted, it should be 410, as HTTP status or inside the stream as set."""
+async def test_compacted_version_gets_410(server: FakeApiServer, http: Http):
+    """When a watch starts from a compacted version, it should get HTTP 410, or an event with `expired_in_stream`."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
     server.compact()
@@ -127,8 +127,8 @@ async def test_expired_version(server: FakeApiServer, http: Http):
         assert await events(answer) == []
 
 
-async def test_resource_that_was_gone(server: FakeApiServer, http: Http):
-    """When a resource is served again after it was removed, a watch from before that should be told that it is too old."""
+async def test_version_from_before_a_reinstall_is_expired(server: FakeApiServer, http: Http):
+    """When a resource is removed and added again, a watch from an earlier version should get 410 Expired."""
     version = server.create(WIDGETS, widget("a"))["metadata"]["resourceVersion"]
     server.remove_resource(WIDGETS)
     server.add_resource(WIDGETS)
@@ -137,8 +137,8 @@ async def test_resource_that_was_gone(server: FakeApiServer, http: Http):
     assert (kind, status["code"], status["reason"]) == ("ERROR", 410, "Expired")
 
 
-async def test_open_watch_that_is_behind(server: FakeApiServer, http: Http):
-    """When compaction takes what an open watch has not sent, it should end with ERROR; another resource's should go on."""
+async def test_compaction_expires_only_watches_that_are_behind(server: FakeApiServer, http: Http):
+    """When compaction discards an unsent event, that watch should end with 410, and other watches should continue."""
     async with (
         http.watch(resourceVersion="1", timeoutSeconds="9") as widgets,
         http.watch("/apis/example.test/v1/clusters", resourceVersion="1", timeoutSeconds="9") as clusters,
@@ -152,7 +152,7 @@ async def test_open_watch_that_is_behind(server: FakeApiServer, http: Http):
         assert (await event(clusters))[0] == "ADDED"
 
 
-async def test_streaming_list(server: FakeApiServer, http: Http):
+async def test_streaming_list_sends_objects_then_the_end_bookmark(server: FakeApiServer, http: Http):
     """When a streaming list is asked for, it should send all objects, the marked bookmark, and then live events."""
     server.create(WIDGETS, widget("a"))
     server.create(WIDGETS, widget("b"))
@@ -176,15 +176,15 @@ async def test_streaming_list(server: FakeApiServer, http: Http):
         ),
     ],
 )
-async def test_streaming_list_rules(http: Http, query: dict[str, str], message: str):
+async def test_inconsistent_streaming_list_options_are_rejected(http: Http, query: dict[str, str], message: str):
     """When the options of a streaming list do not fit together, it should be 422 with the reason."""
     async with http.watch(**query) as answer:
         assert answer.status == 422
         assert message in (await answer.json())["message"]
 
 
-async def test_streaming_list_of_other_servers(server: FakeApiServer, http: Http):
-    """When streaming lists are refused, it should be 422; when the marker is lost, none should come."""
+async def test_streaming_lists_can_be_rejected_or_left_unmarked(server: FakeApiServer, http: Http):
+    """When `streaming_lists` is "refused" or "unmarked", the server should send 422 or omit the end bookmark."""
     server.watch_rules.streaming_lists = "refused"
     async with http.watch(**STREAM) as answer:
         assert answer.status == 422
@@ -196,23 +196,23 @@ async def test_streaming_list_of_other_servers(server: FakeApiServer, http: Http
             assert b"initial-events-end" not in line
 
 
-async def test_streaming_list_ahead_of_the_server(http: Http):
-    """When a streaming list asks for a version ahead of the server, it should be the ERROR event with the cause."""
+async def test_streaming_list_from_a_future_version_gets_504(http: Http):
+    """When a streaming list requests a future version, it should get an ERROR event with ResourceVersionTooLarge."""
     async with http.watch(**STREAM, resourceVersion="999") as answer:
         kind, obj = await event(answer)
         assert (kind, obj["code"], obj["details"]["causes"][0]["reason"]) == ("ERROR", 504, "ResourceVersionTooLarge")
         assert await event(answer) is None
 
 
-async def test_bad_version(http: Http):
-    """When the version is no number, it should be the 500 that real servers give."""
+async def test_non_numeric_version_gets_500(http: Http):
+    """When a watch's resourceVersion is not a number, it should get 500, as from a real server."""
     async with http.watch(resourceVersion="None") as answer:
         assert answer.status == 500
         assert 'Invalid value: "None"' in (await answer.json())["message"]
 
 
-async def test_dropped_events_stay_unheard(server: FakeApiServer, http: Http):
-    """When events are dropped, the change should be listed but never watched, live or later."""
+async def test_dropped_events_reach_no_watch(server: FakeApiServer, http: Http):
+    """When an object changes inside `drop_events`, a LIST should show the change, but no watch should send it."""
     server.create(WIDGETS, widget("a"))
     async with http.watch(resourceVersion="1", timeoutSeconds="5") as answer:
         with server.drop_events():
@@ -226,8 +226,10 @@ async def test_dropped_events_stay_unheard(server: FakeApiServer, http: Http):
     assert [item["metadata"]["name"] for item in body["items"]] == ["b", "c"]
 
 
-async def test_restore_makes_later_watches_deaf(server: FakeApiServer, http: Http):
-    """When etcd is restored, open watches should be cut, and one from a later version hear nothing until it is reached."""
+async def test_restore_silences_watches_from_later_versions(server: FakeApiServer, http: Http):
+    """When etcd is restored, open watches should break, and a watch from a later version should get no events until the
+    server has reached that version.
+    """
     server.create(WIDGETS, widget("a", n=1))
     back = server.resource_version
     server.create(WIDGETS, widget("b"))
@@ -246,7 +248,7 @@ async def test_restore_makes_later_watches_deaf(server: FakeApiServer, http: Htt
         assert [name for kind, name, _ in await events(answer) if kind != "BOOKMARK"] == ["e"]
 
 
-async def test_raw_objects_in_events(server: FakeApiServer, http: Http):
+async def test_raw_bytes_are_sent_unchanged_in_events(server: FakeApiServer, http: Http):
     """When raw bytes are stored, the event should carry them untouched, and a later repair should replace them."""
     async with http.watch(resourceVersion="1", timeoutSeconds="5") as answer:
         server.put_raw(WIDGETS, "a", b'{"metadata":{"name":"\xfe"}, "spec":01}', namespace="team-a")
@@ -255,8 +257,8 @@ async def test_raw_objects_in_events(server: FakeApiServer, http: Http):
         assert (await event(answer))[0] == "MODIFIED"
 
 
-async def test_orders_to_open_watches(server: FakeApiServer, http: Http):
-    """When a test steers open watches, each should send, expire, or end as told, of the named resource only."""
+async def test_watch_controls_affect_only_the_given_resource(server: FakeApiServer, http: Http):
+    """When a test writes to or expires the watches of one resource, those of other resources should stay open."""
     async with (
         http.watch(resourceVersion="1", timeoutSeconds="99") as one,
         http.watch("/apis/example.test/v1/clusters", resourceVersion="1", timeoutSeconds="99") as other,
@@ -275,16 +277,16 @@ async def test_orders_to_open_watches(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("end", [End.DROP, End.RESET])
-async def test_cut_watches(server: FakeApiServer, http: Http, end: End):
-    """When a watch is cut, its client should see an error, not an end."""
+async def test_dropped_or_reset_watch_raises_in_the_client(server: FakeApiServer, http: Http, end: End):
+    """When a watch's connection is dropped or reset, the client should get an error instead of a clean end."""
     async with http.watch(resourceVersion="1") as answer:
         server.end_watches(end=end)
         with pytest.raises(aiohttp.ClientPayloadError):
             await answer.content.readline()
 
 
-async def test_stalled_watch(server: FakeApiServer, http: Http):
-    """When a watch is stalled, nothing should come any more, though the connection stays; leaving it frees everything."""
+async def test_stalled_watch_stays_open_and_silent(server: FakeApiServer, http: Http):
+    """When a watch is stalled, it should send nothing more, and stay connected until the client closes it."""
     async with http.watch(resourceVersion="1", timeoutSeconds="10") as answer:
         server.end_watches(end=End.STALL)
         server.create(WIDGETS, widget("a"))
@@ -294,7 +296,7 @@ async def test_stalled_watch(server: FakeApiServer, http: Http):
     await server.wait_until(lambda: server.open_connections == 0)
 
 
-async def test_client_that_leaves(server: FakeApiServer, http: Http):
+async def test_closed_watch_is_released_immediately(server: FakeApiServer, http: Http):
     """When a client closes its watch, the server should forget it at once."""
     async with http.watch(resourceVersion="1"):
         assert server.open_watches() == 1

@@ -16,8 +16,8 @@ PATH = "/apis/example.test/v1/namespaces/team-a/widgets"
 MERGE, STEPS = "application/merge-patch+json", "application/json-patch+json"
 
 
-async def test_create(server: FakeApiServer, http: Http):
-    """When an object is posted, it should get identity, generation and time, lose its status, and answer 201."""
+async def test_create_sets_metadata_and_drops_the_status(server: FakeApiServer, http: Http):
+    """When an object is created by POST, it should get a UID, a generation and a timestamp, and lose its status."""
     await asyncio.sleep(90)
     status, body = await http("POST", PATH, widget("a", tier="x") | {"status": {"ready": True}})
     assert status == 201
@@ -30,8 +30,8 @@ async def test_create(server: FakeApiServer, http: Http):
     assert (await http("GET", f"{PATH}/a"))[1] == body == server.get(WIDGETS, "a", namespace="team-a")
 
 
-async def test_python_side_keeps_status(server: FakeApiServer):
-    """When a test creates or updates an object, it should be able to set its status in one go."""
+async def test_direct_writes_store_the_status(server: FakeApiServer):
+    """When a test writes an object through a method of the server, its status should be stored too."""
     pod = server.create(PODS, {"metadata": {"name": "p"}, "status": {"phase": "Running"}})
     assert pod["status"] == {"phase": "Running"}
     pod = server.update(PODS, pod | {"status": {"phase": "Failed"}})
@@ -39,7 +39,7 @@ async def test_python_side_keeps_status(server: FakeApiServer):
     assert server.patch(PODS, "p", {"status": {"phase": "Unknown"}})["status"] == {"phase": "Unknown"}
 
 
-async def test_generated_names(server: FakeApiServer, http: Http):
+async def test_generate_name_gives_unique_names(server: FakeApiServer, http: Http):
     """When only generateName is given, each object should get a name of its own."""
     names = {
         (await http("POST", PATH, {**widget(""), "metadata": {"generateName": "w-"}}))[1]["metadata"]["name"]
@@ -68,8 +68,10 @@ async def test_generated_names(server: FakeApiServer, http: Http):
         ),
     ],
 )
-async def test_refused_creates(server: FakeApiServer, http: Http, body: object, status: int, reason: str, message: str):
-    """When an object cannot be created, it should answer as a real server and store nothing."""
+async def test_invalid_create_is_rejected(
+    server: FakeApiServer, http: Http, body: object, status: int, reason: str, message: str
+):
+    """When an object cannot be created, the request should get a real server's error and store nothing."""
     server.create(WIDGETS, widget("a"))
     before = server.resource_version
     got, answer = await http("POST", PATH, body)
@@ -79,7 +81,7 @@ async def test_refused_creates(server: FakeApiServer, http: Http, body: object, 
 
 
 async def test_statuses_have_the_servers_shape(server: FakeApiServer, http: Http):
-    """When requests are refused, each Status should be exactly a real server's."""
+    """When requests are rejected, each Status should equal that of a real server."""
     server.create(WIDGETS, widget("a"))
     head = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure"}
     found = {"group": "example.test", "kind": "widgets"}
@@ -118,8 +120,8 @@ async def test_statuses_have_the_servers_shape(server: FakeApiServer, http: Http
     assert (await http("GET", "/api/v1/namespaces/default/pods/q"))[1]["details"] == {"name": "q", "kind": "pods"}
 
 
-async def test_update(server: FakeApiServer, http: Http):
-    """When an object is put, spec changes should raise the generation and metadata changes should not; status must stay."""
+async def test_only_a_spec_change_increments_the_generation(server: FakeApiServer, http: Http):
+    """When an object is updated by PUT, its status should stay, and only a new spec should increment its generation."""
     created = server.create(WIDGETS, widget("a", n=1) | {"status": {"ready": True}})
     body = created | {"spec": {"n": 2}, "status": {"ready": False}}
     status, one = await http("PUT", f"{PATH}/a", body)
@@ -145,8 +147,8 @@ async def test_update_without_change_writes_nothing(server: FakeApiServer, http:
 
 @pytest.mark.parametrize("part", ["data", "binaryData"])
 @pytest.mark.parametrize("empty", [{}, None])
-def test_empty_maps_are_no_change(part: str, empty: object):
-    """When a write gives a built-in kind an empty map, which is not stored, the version should stay; a custom resource keeps it."""
+def test_adding_an_empty_map_to_a_built_in_kind_is_a_no_op(part: str, empty: object):
+    """When a write only adds an empty map, it should be a no-op for a built-in kind, but not for a custom resource."""
     cluster = FakeCluster([CONFIG_MAPS, WIDGETS])
     plain = cluster.create(CONFIG_MAPS, {"metadata": {"name": "a"}})
     assert cluster.update(CONFIG_MAPS, plain | {part: empty}) == plain
@@ -163,8 +165,10 @@ def test_empty_maps_are_no_change(part: str, empty: object):
         ({"name": "a", "resourceVersion": "2", "uid": "other"}, 409, "Precondition failed: UID in precondition: other"),
     ],
 )
-async def test_refused_updates(server: FakeApiServer, http: Http, meta: dict[str, str], status: int, message: str):
-    """When an update is stale or meant for something else, it should be refused."""
+async def test_invalid_update_is_rejected(
+    server: FakeApiServer, http: Http, meta: dict[str, str], status: int, message: str
+):
+    """When a PUT has the wrong name or UID, or a stale or missing resourceVersion, it should be rejected."""
     server.create(WIDGETS, widget("a"))
     if status == 400:
         meta = meta | {"resourceVersion": "2"}
@@ -198,7 +202,9 @@ async def test_built_in_kinds_update_unconditionally(server: FakeApiServer, http
         (STEPS, [{"op": "move", "from": "/spec/b/c", "path": "/spec/x~1y"}], {"a": 1, "b": {}, "l": [1, 2], "x/y": 1}),
     ],
 )
-async def test_patches(server: FakeApiServer, http: Http, kind: str, patch: object, spec: dict):
+async def test_patch_changes_only_the_named_fields(
+    server: FakeApiServer, http: Http, kind: str, patch: object, spec: dict
+):
     """When a patch is sent, it should change what it says and nothing else."""
     server.create(WIDGETS, widget("a", a=1, b={"c": 1}, l=[1, 2]))
     status, body = await http("PATCH", f"{PATH}/a", patch, kind=kind)
@@ -230,8 +236,10 @@ async def test_patches(server: FakeApiServer, http: Http, kind: str, patch: obje
         (MERGE, {"metadata": {"name": "b"}}, 400, "does not match the name on the URL"),
     ],
 )
-async def test_refused_patches(server: FakeApiServer, http: Http, kind: str, patch: object, status: int, message: str):
-    """When a patch cannot be read or applied, it should be refused and nothing change."""
+async def test_invalid_patch_is_rejected(
+    server: FakeApiServer, http: Http, kind: str, patch: object, status: int, message: str
+):
+    """When a patch cannot be parsed or applied, it should be rejected and change nothing."""
     created = server.create(WIDGETS, widget("a", a=1))
     got, answer = await http("PATCH", f"{PATH}/a", patch, kind=kind)
     assert got == status
@@ -239,8 +247,8 @@ async def test_refused_patches(server: FakeApiServer, http: Http, kind: str, pat
     assert server.get(WIDGETS, "a", namespace="team-a") == created
 
 
-async def test_status_subresource(server: FakeApiServer, http: Http):
-    """When the status is written, only it should change; and the main path should not touch it."""
+async def test_status_changes_only_through_its_subresource(server: FakeApiServer, http: Http):
+    """When either the status subresource or the main resource is written, it should leave the other unchanged."""
     created = server.create(WIDGETS, widget("a", n=1))
     body = created | {"status": {"ready": True}, "spec": {"n": 9}}
     status, one = await http("PUT", f"{PATH}/a/status", body)
@@ -253,7 +261,7 @@ async def test_status_subresource(server: FakeApiServer, http: Http):
     assert (await http("GET", f"{PATH}/a/scale"))[0] == 404
 
 
-async def test_resource_without_status(server: FakeApiServer, http: Http):
+async def test_status_is_an_ordinary_field_without_the_subresource(server: FakeApiServer, http: Http):
     """When a resource has no status subresource, status should be a field like any other."""
     gadgets = Resource("example.test", "v1", "gadgets")
     server.add_resource(gadgets, status=False)
@@ -263,7 +271,7 @@ async def test_resource_without_status(server: FakeApiServer, http: Http):
     assert (await http("GET", "/apis/example.test/v1/namespaces/d/gadgets/g/status"))[0] == 404
 
 
-async def test_delete(server: FakeApiServer, http: Http):
+async def test_delete_removes_the_object_and_returns_a_status(server: FakeApiServer, http: Http):
     """When an object without finalizers is deleted, it should be gone, with the Status a real server gives."""
     uid = server.create(WIDGETS, widget("a"))["metadata"]["uid"]
     assert await http("DELETE", f"{PATH}/a") == (
@@ -279,7 +287,7 @@ async def test_delete(server: FakeApiServer, http: Http):
     assert (await http("DELETE", f"{PATH}/a"))[0] == 404
 
 
-async def test_finalizers(server: FakeApiServer, http: Http):
+async def test_object_is_deleted_with_its_last_finalizer(server: FakeApiServer, http: Http):
     """When finalizers hold an object, it should stay terminating until the last is removed, then be deleted."""
     created = server.create(
         WIDGETS, {**widget("a"), "metadata": {"name": "a", "namespace": "team-a", "finalizers": ["x/f", "x/g"]}}
@@ -307,8 +315,8 @@ async def test_finalizers(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("field", ["uid", "resourceVersion"])
-async def test_preconditions(server: FakeApiServer, http: Http, field: str):
-    """When a precondition names another life or version, the delete should be a 409 that says so."""
+async def test_failed_delete_precondition_gets_409(server: FakeApiServer, http: Http, field: str):
+    """When the UID or resourceVersion precondition of a DELETE fails, it should get a 409 that shows both values."""
     created = server.create(WIDGETS, widget("a"))
     status, body = await http("DELETE", f"{PATH}/a", {"preconditions": {field: "7"}})
     assert (status, body["reason"], body["details"]["kind"]) == (409, "Conflict", "Widget")
@@ -317,8 +325,8 @@ async def test_preconditions(server: FakeApiServer, http: Http, field: str):
     assert (await http("DELETE", f"{PATH}/a", {"preconditions": {field: created["metadata"][field]}}))[0] == 200
 
 
-async def test_delete_collection(server: FakeApiServer, http: Http):
-    """When a collection is deleted, only the selected objects of the namespace should go."""
+async def test_delete_collection_deletes_only_selected_objects(server: FakeApiServer, http: Http):
+    """When a collection is deleted, only the matching objects in that namespace should be deleted."""
     for name, labels in (("a", {"x": "1"}), ("b", {"x": "2"}), ("c", {"x": "1"})):
         server.create(WIDGETS, widget(name, labels=labels))
     server.create(WIDGETS, widget("d", namespace="team-b", labels={"x": "1"}))
@@ -326,8 +334,8 @@ async def test_delete_collection(server: FakeApiServer, http: Http):
     assert [obj["metadata"]["name"] for obj in server.objects(WIDGETS)] == ["b", "d"]
 
 
-async def test_dry_run(server: FakeApiServer, http: Http):
-    """When it is a dry run, it should be judged and answered but not stored."""
+async def test_dry_run_stores_nothing(server: FakeApiServer, http: Http):
+    """When a write is a dry run, it should get the usual response but store nothing."""
     server.create(WIDGETS, widget("a", n=1))
     before = server.resource_version
     assert (await http("POST", PATH, widget("b"), dryRun="All"))[0] == 201
@@ -338,8 +346,8 @@ async def test_dry_run(server: FakeApiServer, http: Http):
     assert server.get(WIDGETS, "a", namespace="team-a")["spec"] == {"n": 1}
 
 
-async def test_validation(server: FakeApiServer, http: Http):
-    """When the resource has a validator, bad states should be 422 by every way but put_raw."""
+async def test_validator_applies_to_all_writes_except_put_raw(server: FakeApiServer, http: Http):
+    """When a resource has a validator, invalid objects should be rejected with 422, except by `put_raw`."""
     gadgets = Resource("example.test", "v1", "gadgets", kind="Gadget")
     server.add_resource(gadgets, validate=lambda obj: [("spec.n", "must be small")] if obj["spec"]["n"] > 9 else [])
     obj = {"apiVersion": "example.test/v1", "kind": "Gadget", "metadata": {"name": "g"}, "spec": {"n": 1}}
@@ -357,8 +365,8 @@ async def test_validation(server: FakeApiServer, http: Http):
     assert (await http("PATCH", f"{path}/h", {"spec": {"n": 2}}, kind=MERGE))[1]["spec"] == {"n": 2}
 
 
-async def test_wrong_methods(server: FakeApiServer, http: Http):
-    """When the verb does not fit the path, it should be 405."""
+async def test_unsupported_method_gets_405(server: FakeApiServer, http: Http):
+    """When a path does not support an HTTP method, the request should get 405."""
     server.create(WIDGETS, widget("a"))
     for method, path in (
         ("POST", f"{PATH}/a"),
@@ -370,7 +378,7 @@ async def test_wrong_methods(server: FakeApiServer, http: Http):
         assert (method, status, body["reason"]) == (method, 405, "MethodNotAllowed")
 
 
-async def test_one_counter(server: FakeApiServer):
+async def test_all_resources_share_one_version_counter(server: FakeApiServer):
     """When different resources are written, all versions should come from one counter that a test can set forward."""
     versions = [
         server.create(WIDGETS, widget("a"))["metadata"]["resourceVersion"],
@@ -383,8 +391,8 @@ async def test_one_counter(server: FakeApiServer):
         server.resource_version = "5"
 
 
-async def test_a_kubernetes_client_can_work(server: FakeApiServer):
-    """When kubernetes-asyncio's own client is used, typed and custom objects should go the whole way."""
+async def test_kubernetes_asyncio_client_works(server: FakeApiServer):
+    """When kubernetes-asyncio's generated APIs are used, they should read and write built-in and custom objects."""
     from kubernetes_asyncio import client, watch
 
     async with server.api_client() as api:
@@ -410,8 +418,8 @@ async def test_a_kubernetes_client_can_work(server: FakeApiServer):
     assert server.get(WIDGETS, "a", namespace="team-a")["spec"] == {"n": 2}
 
 
-def test_names_of_roles() -> None:
-    """When a role is called as Kubernetes calls its own, with colons, it should be taken; elsewhere such a name is refused."""
+def test_role_names_may_contain_colons() -> None:
+    """When a name contains a colon, it should be accepted for a ClusterRole, but rejected for a custom resource."""
     roles = Resource.parse("clusterroles.v1.rbac.authorization.k8s.io")
     cluster = FakeCluster([roles, WIDGETS])
     assert (
@@ -422,8 +430,8 @@ def test_names_of_roles() -> None:
             cluster.create(resource, {"metadata": {"name": name}})
 
 
-async def test_immutable_content(server: FakeApiServer, http: Http):
-    """When a ConfigMap is immutable, its labels should still change, and its content not, nor can it be opened again."""
+async def test_immutable_config_map_rejects_data_changes(server: FakeApiServer, http: Http):
+    """When a ConfigMap is immutable, it should accept new labels, but no change to `data` or `immutable`."""
     server.add_resource(CONFIG_MAPS)
     server.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "immutable": True, "data": {"key": "1"}})
     path = "/api/v1/namespaces/default/configmaps/a"
@@ -436,8 +444,10 @@ async def test_immutable_content(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize(("policy", "finalizer"), [("Orphan", "orphan"), ("Foreground", "foregroundDeletion")])
-async def test_propagation(server: FakeApiServer, http: Http, policy: str, finalizer: str):
-    """When a DELETE leaves work to the garbage collector, it should add its finalizer, which stays only on request."""
+async def test_propagation_policy_adds_the_garbage_collectors_finalizer(
+    server: FakeApiServer, http: Http, policy: str, finalizer: str
+):
+    """When a deletion is orphaning or foreground, it should add a finalizer that stays if `finish_deletions` is off."""
     for name, finish in (("a", True), ("b", False)):
         server.finish_deletions = finish
         server.create(WIDGETS, widget(name))
@@ -448,8 +458,8 @@ async def test_propagation(server: FakeApiServer, http: Http, policy: str, final
     assert server.objects(WIDGETS) == []
 
 
-async def test_a_terminating_namespace(server: FakeApiServer, http: Http):
-    """When a namespace is being deleted, it should refuse new objects and allow changes to those that it has."""
+async def test_terminating_namespace_rejects_only_new_objects(server: FakeApiServer, http: Http):
+    """When a namespace is terminating, it should reject new objects, but allow changes to existing ones."""
     namespaces = Resource.parse("namespaces.v1")
     server.add_resource(namespaces)
     server.create(namespaces, {"metadata": {"name": "team-a", "finalizers": ["example.test/hold"]}})
@@ -470,8 +480,8 @@ async def test_a_terminating_namespace(server: FakeApiServer, http: Http):
         {"ownerReferences": [{"name": name, "controller": True} for name in "ab"]},
     ],
 )
-async def test_malformed_metadata(server: FakeApiServer, http: Http, meta: dict):
-    """When metadata is malformed, it should be refused to a client and to the test alike."""
+async def test_malformed_metadata_is_always_rejected(server: FakeApiServer, http: Http, meta: dict):
+    """When metadata is malformed, it should be rejected both over HTTP and in a direct call."""
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == 422
     with pytest.raises(StatusError, match=f"422 .*metadata.{min(meta)}"):
@@ -487,7 +497,9 @@ async def test_malformed_metadata(server: FakeApiServer, http: Http, meta: dict)
         ({"labels": {"a": 1}}, 400),
     ],
 )
-async def test_what_only_a_test_may_store(server: FakeApiServer, http: Http, meta: dict, status: int):
+async def test_direct_writes_accept_metadata_that_http_rejects(
+    server: FakeApiServer, http: Http, meta: dict, status: int
+):
     """When a test stores abbreviated or broken metadata, a client should be able to patch that object, but not to create it."""
     pod = {"metadata": {"name": "p", **meta}}
     assert (await http("POST", PODS.path("default"), pod))[0] == status
@@ -508,8 +520,8 @@ async def test_what_only_a_test_may_store(server: FakeApiServer, http: Http, met
         ("databases.v1.example.test", "Database", "default"),
     ],
 )
-def test_kinds_and_scopes(name: str, kind: str, namespace: str | None):
-    """When a resource is given by its name alone, it should have Kubernetes' kind and scope, or else its singular."""
+def test_kind_and_scope_are_derived_from_the_resource_name(name: str, kind: str, namespace: str | None):
+    """When a resource is given by name only, it should get its built-in kind and scope, or its singular as kind."""
     resource = Resource.parse(name)
     made = FakeCluster([resource]).create(resource, {"metadata": {"name": "a"}})
     assert (made["kind"], made["metadata"].get("namespace")) == (kind, namespace)
@@ -518,8 +530,10 @@ def test_kinds_and_scopes(name: str, kind: str, namespace: str | None):
 @pytest.mark.parametrize(
     ("given", "sent", "status"), [("", "NodePool", 200), ("", "Pool", 422), ("Nodepool", "NodePool", 422)]
 )
-async def test_a_guessed_kind(server: FakeApiServer, http: Http, given: str, sent: str, status: int):
-    """When the kind was guessed from the plural, it should not refuse a patch for its capital letters."""
+async def test_guessed_kind_accepts_any_capitalization(
+    server: FakeApiServer, http: Http, given: str, sent: str, status: int
+):
+    """When the kind was guessed from the plural, a patch that capitalizes it differently should be accepted."""
     pools = Resource("example.test", "v1", "nodepools", kind=given)
     server.add_resource(pools)
     server.create(pools, {"metadata": {"name": "a"}})
@@ -529,15 +543,15 @@ async def test_a_guessed_kind(server: FakeApiServer, http: Http, given: str, sen
 @pytest.mark.parametrize(
     "content", [{"stringData": "a"}, {"stringData": {"a": 1}}, {"stringData": {"a": ""}, "data": "a"}]
 )
-def test_malformed_secret(content: dict):
-    """When the content of a Secret is no map of strings, it should be refused with a Status."""
+def test_malformed_secret_is_rejected(content: dict):
+    """When the data of a Secret is not a map of strings, it should be rejected with 400."""
     secrets = Resource.parse("secrets.v1")
     with pytest.raises(StatusError, match="400"):
         FakeCluster([secrets]).create(secrets, {"metadata": {"name": "a"}, **content})
 
 
-async def test_a_deletion_has_its_version(server: FakeApiServer, http: Http):
-    """When a pod is deleted, the answer should have the version of the deletion, so that a program can wait for it."""
+async def test_delete_response_has_the_version_of_the_deletion(server: FakeApiServer, http: Http):
+    """When a pod is deleted, the response should have the resourceVersion of the deletion, except in a dry run."""
     before = server.create(PODS, {"metadata": {"name": "p", "namespace": "a"}})["metadata"]["resourceVersion"]
     path = PODS.path("a", "p")
     assert (await http("DELETE", f"{path}?dryRun=All"))[1]["metadata"]["resourceVersion"] == before
@@ -557,7 +571,7 @@ async def test_number_and_boolean_differ(http: Http, kind: str, old: object, new
     assert await http("PATCH", f"{PATH}/a", widget("a", it=new), kind=kind, fieldManager="first") == (200, changed)
 
 
-def test_update_of_a_deeply_nested_object():
+def test_deeply_nested_object_can_be_updated():
     """When an object is nested 600 levels deep, an update should be stored, and a no-op should keep its version."""
     cluster = FakeCluster([WIDGETS])
     spec = json.loads('{"a":' * 600 + "1" + "}" * 600)

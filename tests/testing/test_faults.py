@@ -19,8 +19,8 @@ def loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-async def test_rules_make_a_script(server: FakeApiServer, http: Http):
-    """When rules are added one after the other, they should play in order and then leave the server alone."""
+async def test_rules_apply_in_order(server: FakeApiServer, http: Http):
+    """When several rules match, they should apply one after another, and then the server should respond normally."""
     server.faults.add(GET_LIST, faults.status_answer(429, "TooManyRequests", "slow down", retry_after=7))
     passed = server.faults.add(GET_LIST, faults.Pass())
     server.faults.add(GET_LIST, faults.Answer(503, "<html>", content_type="text/html"), times=2)
@@ -29,8 +29,8 @@ async def test_rules_make_a_script(server: FakeApiServer, http: Http):
     assert [request.status for request in server.lists(WIDGETS)] == [429, 200, 503, 503, 200]
 
 
-async def test_rules_can_be_taken_back(server: FakeApiServer, http: Http):
-    """When a rule has no count, it should hold until it is removed or all are cleared."""
+async def test_unlimited_rule_applies_until_removed(server: FakeApiServer, http: Http):
+    """When a rule has `times=None`, it should apply until it is removed or all rules are cleared."""
     rule = server.faults.add(match(), faults.Answer(500, "x", content_type="text/plain"), times=None)
     server.faults.add(match("get"), faults.Answer(501, "x", content_type="text/plain"), times=None)
     assert [(await http("GET", PATH))[0] for _ in range(3)] == [500] * 3
@@ -57,15 +57,15 @@ async def test_rules_can_be_taken_back(server: FakeApiServer, http: Http):
         (match(when=lambda request: "continue" in request.query), False),
     ],
 )
-async def test_matching(server: FakeApiServer, http: Http, rule, hit: bool):
-    """When a request comes, only rules that match all they name should hit it."""
+async def test_rule_applies_only_if_all_criteria_match(server: FakeApiServer, http: Http, rule, hit: bool):
+    """When a request arrives, a rule should apply only if the request satisfies all its criteria."""
     server.faults.add(rule, faults.Answer(418, "x", content_type="text/plain"))
     status, _ = await http("GET", "/apis/example.test/v1/namespaces/team-a/widgets", limit="5")
     assert (status == 418) is hit
 
 
-async def test_status_answers(server: FakeApiServer, http: Http):
-    """When a Status is played, it should have the server's shape, the header, and indentation on request."""
+async def test_status_answer_sends_a_kubernetes_status(server: FakeApiServer, http: Http):
+    """When `status_answer` rejects a request, it should send the given Status, Retry-After header and indentation."""
     answer = faults.status_answer(504, "Timeout", "late", causes=[{"message": "x"}], retry_after=3, pretty=True)
     server.faults.add(GET_LIST, answer)
     async with http.session.get(PATH) as got:
@@ -84,8 +84,8 @@ async def test_status_answers(server: FakeApiServer, http: Http):
     }
 
 
-async def test_script(server: FakeApiServer, http: Http):
-    """When a script is played, each step should come at its time, and a clean end should end it."""
+async def test_script_sends_each_step_on_time(server: FakeApiServer, http: Http):
+    """When a `Script` responds, it should send each step at its time and then end cleanly."""
     server.faults.add(GET_WATCH, faults.Script(b"one\n", faults.Wait(60), b"two\n", headers={"X-A": "b"}))
     async with http.watch() as answer:
         assert answer.headers["X-A"] == "b"
@@ -94,15 +94,15 @@ async def test_script(server: FakeApiServer, http: Http):
         assert await answer.content.readline() == b""
 
 
-async def test_instant_clean_close(server: FakeApiServer, http: Http):
-    """When an empty script is played, it should be 200, no bytes, a proper end."""
+async def test_empty_script_sends_an_empty_200(server: FakeApiServer, http: Http):
+    """When a `Script` has no steps, it should send a 200 response with an empty body that ends cleanly."""
     server.faults.add(GET_WATCH, faults.Script())
     async with http.watch() as answer:
         assert (answer.status, await answer.read()) == (200, b"")
 
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
-async def test_torn_line(server: FakeApiServer, http: Http, end: End):
+async def test_script_can_break_off_within_a_line(server: FakeApiServer, http: Http, end: End):
     """When a script ends in the middle of a line, the client should get the bytes and then an error."""
     server.faults.add(GET_WATCH, faults.Script(b'{"type":', faults.Wait(1), end))
     async with http.watch() as answer:
@@ -111,8 +111,8 @@ async def test_torn_line(server: FakeApiServer, http: Http, end: End):
             await answer.content.readany()
 
 
-async def test_half_a_body_then_silence(server: FakeApiServer, http: Http):
-    """When a body stalls, nothing should come however long the client waits; the server forgets it when it leaves."""
+async def test_stalled_body_stays_silent_until_the_client_leaves(server: FakeApiServer, http: Http):
+    """When a body stalls, the server should send nothing more, and release the connection once the client closes it."""
     server.faults.add(GET_LIST, faults.Cut(after_bytes=10, then=End.STALL))
     async with http.session.get(PATH) as answer:
         assert await answer.content.readexactly(10) == b'{"apiVersi'
@@ -122,15 +122,15 @@ async def test_half_a_body_then_silence(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize(("end", "error"), [(End.RESET, OSError), (End.DROP, aiohttp.ServerDisconnectedError)])
-async def test_no_answer_but_death(server: FakeApiServer, http: Http, end: End, error: type[Exception]):
-    """When the server dies before any header, the client should see the connection break."""
+async def test_no_answer_can_break_the_connection(server: FakeApiServer, http: Http, end: End, error: type[Exception]):
+    """When `NoAnswer` resets or drops the connection, the client should get a connection error."""
     server.faults.add(GET_LIST, faults.NoAnswer(end), times=None)
     with pytest.raises(error):
         await http.session.get(PATH)
 
 
-async def test_no_answer_at_all(server: FakeApiServer, http: Http):
-    """When nothing is answered, the client should wait for its own deadline, and the request be recorded without status."""
+async def test_no_answer_makes_the_client_time_out(server: FakeApiServer, http: Http):
+    """When `NoAnswer` stalls, the client should time out, and the request should be recorded without a status."""
     server.faults.add(GET_LIST, faults.NoAnswer())
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(http.session.get(PATH), 65)
@@ -139,7 +139,7 @@ async def test_no_answer_at_all(server: FakeApiServer, http: Http):
 
 
 @pytest.mark.parametrize("then", list(End))
-async def test_cut_after_events(server: FakeApiServer, http: Http, then: End):
+async def test_cut_after_lines_sends_exactly_those_events(server: FakeApiServer, http: Http, then: End):
     """When a watch is cut after two events, exactly two should arrive, and then the chosen end."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -157,16 +157,16 @@ async def test_cut_after_events(server: FakeApiServer, http: Http, then: End):
                     await event(answer)
 
 
-async def test_cut_in_the_middle_of_an_event(server: FakeApiServer, http: Http):
-    """When a watch is cut by bytes and closed properly, the last line should be torn."""
+async def test_cut_after_bytes_truncates_an_event(server: FakeApiServer, http: Http):
+    """When a watch is cut after a number of bytes and closed cleanly, its last line should be truncated."""
     server.create(WIDGETS, widget("a"))
     server.faults.add(GET_WATCH, faults.Cut(after_bytes=30, then=End.CLOSE))
     async with http.watch(resourceVersion="1") as answer:
         assert await answer.read() == b'{"type":"ADDED","object":{"api'
 
 
-async def test_slow_drip(server: FakeApiServer, http: Http):
-    """When a body drips, it should arrive whole, byte by byte, at the set pace."""
+async def test_drip_sends_the_whole_body_at_the_given_rate(server: FakeApiServer, http: Http):
+    """When `Drip` has a rate, the whole body should arrive byte by byte at that rate."""
     server.create(WIDGETS, widget("a", tier="日本語"))
     _, expected = await http("GET", PATH)
     server.faults.add(GET_LIST, faults.Drip(bytes_per_second=10))
@@ -179,8 +179,8 @@ async def test_slow_drip(server: FakeApiServer, http: Http):
     assert loop_time() - began == pytest.approx(len(body) / 10)
 
 
-async def test_chunks_of_a_size(server: FakeApiServer, http: Http):
-    """When only chunks are asked for, the body should come in such chunks without waiting."""
+async def test_drip_without_a_rate_takes_no_time(server: FakeApiServer, http: Http):
+    """When `Drip` has only a chunk size, the whole body should arrive without delay."""
     server.faults.add(GET_LIST, faults.Drip(chunk=7))
     async with http.session.get(PATH) as answer:
         chunks = [piece async for piece, _ in answer.content.iter_chunks()]
@@ -188,8 +188,8 @@ async def test_chunks_of_a_size(server: FakeApiServer, http: Http):
     assert loop_time() == 1000
 
 
-async def test_poison(server: FakeApiServer, http: Http):
-    """When bytes are injected, they should stand exactly behind the chosen line, the rest untouched."""
+async def test_inject_inserts_bytes_after_the_given_line(server: FakeApiServer, http: Http):
+    """When bytes are injected, they should follow the given line, and the other lines should still arrive."""
     for name in "ab":
         server.create(WIDGETS, widget(name))
     server.faults.add(GET_WATCH, faults.Inject(b"\xff\xfe\n", after_lines=1))
@@ -200,7 +200,7 @@ async def test_poison(server: FakeApiServer, http: Http):
         assert [line[:5] async for line in answer.content] == [b"first", b'{"typ', b'{"typ']
 
 
-async def test_lost_events(server: FakeApiServer, http: Http):
+async def test_drop_events_omits_only_matching_events(server: FakeApiServer, http: Http):
     """When events are dropped on the wire, only the chosen lines should be missing."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -209,14 +209,14 @@ async def test_lost_events(server: FakeApiServer, http: Http):
         assert [name for _, name, _ in await events(answer)] == ["a", "c"]
 
 
-async def test_delay(server: FakeApiServer, http: Http):
-    """When an answer is delayed, it should be the proper one, later."""
+async def test_delay_postpones_the_normal_response(server: FakeApiServer, http: Http):
+    """When a request is delayed, it should get its normal response after the delay."""
     server.faults.add(GET_LIST, faults.Delay(30))
     assert (await http("GET", PATH))[0] == 200
     assert loop_time() == 1030
 
 
-async def test_faults_together(server: FakeApiServer, http: Http):
+async def test_combined_faults_nest_in_order(server: FakeApiServer, http: Http):
     """When faults are combined, each should have its effect; the first is nearest to the client."""
     for name in "abc":
         server.create(WIDGETS, widget(name))
@@ -232,7 +232,7 @@ async def test_faults_together(server: FakeApiServer, http: Http):
 
 
 async def test_any_function_is_a_fault(server: FakeApiServer, http: Http):
-    """When a test brings its own function, it should be able to look, answer and proceed."""
+    """When an async function is used as a fault, it should be able to inspect the request and pass it on."""
     seen = []
 
     async def mine(exchange: faults.Exchange, proceed) -> None:
@@ -246,7 +246,9 @@ async def test_any_function_is_a_fault(server: FakeApiServer, http: Http):
     assert seen == ["list", 200]
 
 
-async def test_a_bug_in_a_fault_is_visible(server: FakeApiServer, http: Http, caplog: pytest.LogCaptureFixture):
+async def test_exception_in_a_fault_is_logged_and_sent_as_500(
+    server: FakeApiServer, http: Http, caplog: pytest.LogCaptureFixture
+):
     """When a fault raises, the client should get a 500 that names it, and the log its traceback."""
 
     async def broken(_exchange, _proceed) -> None:

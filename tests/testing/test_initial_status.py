@@ -12,14 +12,14 @@ PENDING = {"phase": "Pending", "qosClass": "BestEffort"}
 
 
 @pytest.mark.parametrize(("options", "status"), [({}, None), ({"initial_status": True}, PENDING)])
-async def test_async_with(options, status):
+async def test_async_server_adds_no_status_by_default(options, status):
     """When a server is started with `async with`, a new pod should get a status only on request."""
     async with FakeApiServer([PODS], **options) as server:
         assert server.create(PODS, NEW).get("status") == status
 
 
 @pytest.mark.parametrize(("options", "status"), [({}, PENDING), ({"initial_status": False}, None)])
-def test_with(options, status):
+def test_threaded_server_adds_a_status_by_default(options, status):
     """When a server is started with `with`, a new pod should get a status unless that is turned off."""
     with FakeApiServer([PODS], **options) as server:
         assert server.create(PODS, NEW).get("status") == status
@@ -35,6 +35,6 @@ def test_with(options, status):
         (PODS, {"spec": {"containers": [{"resources": {"limits": {"cpu": "much"}}}]}}, {"phase": "Pending"}),
     ],
 )
-def test_what_a_test_stores(resource, content, status):
+def test_direct_create_keeps_its_status_and_accepts_a_malformed_spec(resource, content, status):
     """When a test stores an object, its own status should be kept, and a malformed spec should be accepted."""
     assert FakeApiServer([resource], initial_status=True).create(resource, NEW | content).get("status") == status

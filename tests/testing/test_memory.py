@@ -50,14 +50,14 @@ def source() -> FakeListerWatcher:
     return FakeListerWatcher(WIDGETS)
 
 
-def test_it_is_a_lister_watcher(source: FakeListerWatcher):
-    """When a ListerWatcher is wanted, the fake should be one (checked by mypy) and name its resource."""
+def test_fake_implements_lister_watcher(source: FakeListerWatcher):
+    """When the fake is used as a `ListerWatcher`, it should report its resource."""
     seam: ListerWatcher[KubeObject] = source
     assert seam.resource == WIDGETS
 
 
-async def test_list(source: FakeListerWatcher):
-    """When objects are listed, each should stand beside its identity, and the call be recorded."""
+async def test_list_returns_items_and_records_the_call(source: FakeListerWatcher):
+    """When objects are listed, each item should have its key, UID, version and labels, and the call be recorded."""
     made = source.create("a", {"n": 1}, namespace="team-a", labels={"x": "y"})
     options = ListOptions(resource_version="0")
     page = await source.list(options)
@@ -67,7 +67,7 @@ async def test_list(source: FakeListerWatcher):
     assert [(call.verb, call.options, call.time) for call in source.calls] == [("list", options, 1000)]
 
 
-async def test_pages(source: FakeListerWatcher):
+async def test_pages_come_from_one_snapshot_until_it_expires(source: FakeListerWatcher):
     """When a limit is given, pages should come from one snapshot, and an expired token be 410."""
     for name in "abc":
         source.create(name)
@@ -85,16 +85,16 @@ async def test_pages(source: FakeListerWatcher):
     assert len(whole.items) == 2
 
 
-async def test_version_too_large(source: FakeListerWatcher):
-    """When the version is ahead, the error should be recognisable as that."""
+async def test_future_version_raises_version_too_large(source: FakeListerWatcher):
+    """When a list requests a future version, it should raise an ApiError with `version_too_large`."""
     with pytest.raises(ApiError) as caught:
         await source.list(ListOptions(resource_version="99"))
     assert caught.value.version_too_large
     assert (caught.value.status, caught.value.retry_after) == (504, 1)
 
 
-async def test_watch(source: FakeListerWatcher):
-    """When objects change, an open watch should bring it from its version on, and end at its timeout."""
+async def test_watch_delivers_changes_until_its_timeout(source: FakeListerWatcher):
+    """When objects change, a watch should deliver every change after its version, and end at its timeout."""
     source.create("a", {"n": 1})
     version = source.cluster.resource_version
     source.update("a", {"n": 2})
@@ -115,8 +115,8 @@ async def test_watch(source: FakeListerWatcher):
     assert source.count("watch") == 1
 
 
-async def test_selection():
-    """When selectors are set, an object that leaves them should be deleted."""
+async def test_leaving_a_selector_is_delivered_as_a_deletion():
+    """When an object stops matching the selectors, the watch should deliver a deletion."""
     source = FakeListerWatcher(WIDGETS, namespace="team-a", label_selector="x=1", field_selector="metadata.name!=c")
     async with source.watch(WatchOptions(resource_version="1", timeout=5)) as events:
         source.create("a", 1, namespace="team-a", labels={"x": "1"})
@@ -132,7 +132,7 @@ async def test_selection():
     assert [item.key for item in (await source.list(ListOptions())).items] == ["team-a/a"]
 
 
-async def test_streaming_list(source: FakeListerWatcher):
+async def test_streaming_list_delivers_objects_then_the_end_bookmark(source: FakeListerWatcher):
     """When initial events are asked for, they should come first and end with the marked bookmark."""
     source.create("a")
     options = WatchOptions(resource_version="", timeout=5, send_initial_events=True)
@@ -150,8 +150,8 @@ async def test_streaming_list(source: FakeListerWatcher):
     assert caught.value.status == 422
 
 
-async def test_bookmarks():
-    """When a period is set, bookmarks should come with it; and by hand at any time."""
+async def test_bookmarks_are_sent_periodically_and_on_request():
+    """When `bookmark_period` is set or `bookmark` is called, the watch should deliver bookmarks."""
     source = FakeListerWatcher(WIDGETS, bookmark_period=60)
     async with source.watch(WatchOptions(resource_version="1", timeout=130)) as events:
         source.bookmark("77")
@@ -163,8 +163,8 @@ async def test_bookmarks():
     assert loop_time() == 1130
 
 
-async def test_scripted_errors(source: FakeListerWatcher):
-    """When errors are put in the way, the next calls should meet them in order, one each."""
+async def test_queued_errors_are_raised_in_order(source: FakeListerWatcher):
+    """When errors are queued, the next calls should raise them in order, one each."""
     source.fail_lists(ApiError("no", status=500), None, OSError("refused"))
     source.fail_watches(ApiError("no", status=429))
     with pytest.raises(ApiError, match="500"):
@@ -181,8 +181,8 @@ async def test_scripted_errors(source: FakeListerWatcher):
     assert (source.count("list"), source.count("watch")) == (4, 2)
 
 
-async def test_dropped_watches(source: FakeListerWatcher):
-    """When watches are dropped, they should end cleanly or raise, after what came before."""
+async def test_dropped_watch_ends_after_its_pending_events(source: FakeListerWatcher):
+    """When a watch is dropped, it should deliver its pending events, and then end cleanly or raise the given error."""
     async with source.watch(WatchOptions(resource_version="1")) as events:
         source.create("a")
         source.drop_watches()
@@ -194,8 +194,8 @@ async def test_dropped_watches(source: FakeListerWatcher):
     assert loop_time() == 1000
 
 
-async def test_expiry(source: FakeListerWatcher):
-    """When history is compacted, an older version should be 410 at opening, and inside a watch that is behind."""
+async def test_compaction_expires_older_watches(source: FakeListerWatcher):
+    """When the history is compacted, both new and open watches at an older version should fail with 410."""
     async with source.watch(WatchOptions(resource_version="1")) as events:
         source.create("a")
         source.compact()
@@ -208,8 +208,8 @@ async def test_expiry(source: FakeListerWatcher):
     assert caught.value.expired
 
 
-async def test_raw_and_withheld_objects(source: FakeListerWatcher):
-    """When an object has no key, it should be counted; when a test withholds one, that should stand in its place."""
+async def test_nameless_objects_are_counted_and_withheld_ones_replaced(source: FakeListerWatcher):
+    """When an object has no name or `withhold` selects it, it should be counted or delivered as `Withheld`."""
     source.create("a")
     source.create("b")
     source.cluster.put_raw(WIDGETS, "c", b'{"metadata":{}}')
@@ -233,7 +233,7 @@ async def test_raw_and_withheld_objects(source: FakeListerWatcher):
         ]
 
 
-async def test_cluster_scoped_resources():
+async def test_cluster_scoped_keys_are_plain_names():
     """When the resource has no namespaces, keys should be plain names."""
     source = FakeListerWatcher(CLUSTERS)
     source.create("a")
@@ -243,7 +243,7 @@ async def test_cluster_scoped_resources():
     assert (await source.list(ListOptions())).items == []
 
 
-async def test_cancelled_reader(source: FakeListerWatcher):
+async def test_cancelling_a_reader_closes_its_watch(source: FakeListerWatcher):
     """When a reader is cancelled, its watch should be gone at once."""
 
     async def reader() -> None:
@@ -306,8 +306,8 @@ def test_list_and_watch_lead_to_the_servers_state(before, after, limit):
     run(main())
 
 
-async def test_its_own_namespace() -> None:
-    """When a source follows one namespace, its objects should be created, changed and deleted there, or it would never see them."""
+async def test_writes_default_to_the_namespace_of_the_source() -> None:
+    """When a source watches one namespace, its write methods should default to that namespace."""
     source = FakeListerWatcher(WIDGETS, namespace="shop")
     assert source.create("a").key == "shop/a"
     assert source.update("a", {"size": 2}).key == "shop/a"

@@ -20,7 +20,7 @@ import informer.testing
         ("from informer.testing import FakeApiServer", ["kubernetes_asyncio"]),
     ],
 )
-def test_imports_are_lean(statement: str, absent: list[str]):
+def test_import_loads_no_unneeded_module(statement: str, absent: list[str]):
     """When a part is imported, it should not load what only other parts need."""
     code = f"{statement}; import sys; print([name for name in {absent!r} if name in sys.modules])"
     root = Path(informer.testing.__file__).parents[2]
@@ -31,13 +31,13 @@ def test_imports_are_lean(statement: str, absent: list[str]):
 
 
 @pytest.mark.parametrize("name", informer.testing.__all__)
-def test_every_name_is_there(name: str):
+def test_every_public_name_exists_and_is_documented(name: str):
     """When a public name is asked for, it should be found, and documented unless it is an alias of a type."""
     assert name == "SubresourceHandler" or getattr(informer.testing, name).__doc__
     assert getattr(informer.testing, name) is not None
 
 
-def test_unknown_names():
-    """When a name does not exist, it should be an AttributeError as anywhere."""
+def test_unknown_name_raises_attribute_error():
+    """When a name does not exist in the package, accessing it should raise AttributeError."""
     with pytest.raises(AttributeError, match="nope"):
         informer.testing.nope  # noqa: B018  # the access is what is tested

@@ -37,7 +37,7 @@ def named(name):
     return {"metadata": {"name": name}}
 
 
-def test_writes_from_many_threads(threaded):
+def test_concurrent_writes_reach_a_watch_in_order(threaded):
     """When several threads write at once, a watch should get every event, in the order of the versions."""
     with connection(threaded) as client, ThreadPoolExecutor(4) as pool:
         client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
@@ -47,7 +47,7 @@ def test_writes_from_many_threads(threaded):
     assert versions == list(range(2, 102))
 
 
-def test_orders_for_a_watch(threaded):
+def test_watch_controls_work_from_another_thread(threaded):
     """When the test drops an event and expires an idle watch, the watch should act on that without other activity."""
     with connection(threaded) as client:
         client.request("GET", f"{CONFIG_MAPS.path()}?watch=1")
@@ -61,7 +61,7 @@ def test_orders_for_a_watch(threaded):
     assert events[1]["object"]["code"] == 410
 
 
-def test_every_method_is_handed_over():
+def test_stateful_methods_run_in_the_serving_thread():
     """When a public method touches the server's state, it should be decorated to run in the serving thread."""
     methods = inspect.getmembers(FakeApiServer, inspect.isfunction)
     direct = {name for name, method in methods if name[0] != "_" and not hasattr(method, "__wrapped__")}
@@ -76,7 +76,7 @@ def test_errors_reach_the_caller(threaded):
         threaded.resource_version = "0"
 
 
-def test_a_fault_uses_the_server(threaded):
+def test_fault_can_call_the_server_without_deadlock(threaded):
     """When a fault calls a method of the server, it should not wait for its own thread."""
 
     async def fault(_exchange, proceed):
@@ -88,14 +88,14 @@ def test_a_fault_uses_the_server(threaded):
     assert threaded.get(CONFIG_MAPS, "by-fault")
 
 
-def test_a_rule_is_removed_during_a_request(threaded):
+def test_removing_a_rule_during_a_request_skips_no_other(threaded):
     """When a rule is removed while the server looks for a fault, the next rule should not be skipped."""
     first = threaded.faults.add(match(when=lambda _: bool(threaded.faults.remove(first))), faults.Pass())
     threaded.faults.add(match("list"), faults.Answer(503))
     assert status_of_a_list(threaded) == 503
 
 
-def test_a_restart(threaded):
+def test_coroutines_can_be_awaited_on_another_loop(threaded):
     """When a blocking test runs `stop`, `start` and `wait_until` on loops of its own, they should act on the server."""
     asyncio.run(threaded.stop())
     with pytest.raises(ConnectionRefusedError):
@@ -108,7 +108,7 @@ def test_a_restart(threaded):
         asyncio.run(threaded.wait_until(lambda: False, timeout=0))
 
 
-def test_an_asyncio_client(threaded):
+def test_informer_on_another_loop_sees_direct_writes(threaded):
     """When an informer runs on another event loop, it should see what the test writes."""
 
     async def main():
@@ -121,7 +121,7 @@ def test_an_asyncio_client(threaded):
     assert asyncio.run(main()).name == "c"
 
 
-def test_the_end_of_the_block():
+def test_exit_stops_the_thread_and_allows_reuse():
     """When the block ends with an open watch, no thread should remain, and the server should be usable again."""
     before, server = set(threading.enumerate()), FakeApiServer([CONFIG_MAPS])
     for name in ("first", "second"):
@@ -135,7 +135,7 @@ def test_the_end_of_the_block():
     assert len(server.objects(CONFIG_MAPS)) == 2
 
 
-def test_a_failed_start(threaded):
+def test_failed_start_leaves_no_thread(threaded):
     """When the port is taken or the server is running, `with` should raise and leave no thread."""
     before = set(threading.enumerate())
     with pytest.raises(OSError, match="bind"), FakeApiServer(port=int(threaded.url.rpartition(":")[2])):
@@ -146,14 +146,14 @@ def test_a_failed_start(threaded):
     assert status_of_a_list(threaded) == 200
 
 
-def test_an_in_memory_source(threaded):
-    """When a FakeListerWatcher would share the storage with the serving thread, it should say so and not miss events."""
+def test_in_memory_source_rejects_a_threaded_server(threaded):
+    """When a FakeListerWatcher reads from a server in a thread, it should raise instead of missing events."""
     threaded.add_resource(PODS)
     with pytest.raises(RuntimeError, match="serves from a thread"):
         asyncio.run(FakeListerWatcher(PODS, cluster=threaded).list(ListOptions()))
 
 
-def test_wait_for_the_work_of_a_thread(threaded):
+def test_wait_until_polls_on_a_threaded_server(threaded):
     """When a condition becomes true without any request, it should still end the wait."""
     answers = iter([False, False, True])
     asyncio.run(threaded.wait_until(lambda: next(answers)))

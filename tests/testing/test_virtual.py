@@ -73,7 +73,7 @@ async def test_wall_clock_moves_with_the_loop():
     assert loop_time() == START + 90
 
 
-def test_now_is_real_elsewhere():
+def test_now_returns_real_time_outside_a_loop():
     """When there is no loop, now() should be the real time with a time zone."""
     assert abs(now() - datetime.now(UTC)) < timedelta(minutes=1)
 
@@ -157,7 +157,7 @@ async def test_time_may_pass_a_blocked_thread_on_request():
 
 
 async def test_hold_keeps_time_still():
-    """When a block holds time, a timer should not fire before the held work reports."""
+    """When a task waits inside `loop.hold()`, the clock should not advance."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
     told = asyncio.Event()
@@ -169,7 +169,7 @@ async def test_hold_keeps_time_still():
 
 
 def test_deadlock_names_the_waiting_tasks():
-    """When nothing can wake anybody, it should raise an error with the tasks' names and places instead of hanging."""
+    """When nothing can wake any task, the loop should raise a DeadlockError with the tasks' names and locations."""
 
     async def main() -> None:
         async with asyncio.TaskGroup() as group:
@@ -195,7 +195,7 @@ def test_deadlock_is_seen_with_an_idle_server():
         runner.run(main())
 
 
-def test_hung_job_is_named():
+def test_hung_executor_job_raises_deadlock_error():
     """When an executor job hangs longer than the limit, it should raise and say how to let time pass."""
     release = threading.Event()
 
@@ -270,8 +270,8 @@ class SlowKernel(selectors.DefaultSelector):
     [(2, ["an event"], ["an event"], 0), (2, [], [], 30), (1, ["unheard"], [], 30)],
     ids=["socket with news", "silent socket", "no socket"],
 )
-def test_grace_before_a_jump(files: int, news: list[str], events: list[str], passed: float):
-    """When sockets are open, it should listen for a moment before it jumps; without any, it should jump at once."""
+def test_clock_waits_for_open_sockets_before_a_jump(files: int, news: list[str], events: list[str], passed: float):
+    """When sockets are open, the loop should wait briefly for I/O before its clock jumps, and otherwise not."""
     loop, kernel = VirtualTimeLoop(), SlowKernel()
     kernel.files, kernel.news = files, news
     try:
