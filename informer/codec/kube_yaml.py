@@ -5,8 +5,8 @@ PyYAML and kubectl agree on the syntax, but not on the type of an unquoted scala
 PyYAML's parser and builds the values from its events. PyYAML is a dependency of both Kubernetes clients, and is
 imported on first use.
 
-Like kubectl, the module has two readers. `load_all` reads a file such as a kubeconfig. `load_stream` reads the input of
-`kubectl apply -f`, which kubectl first splits into JSON and YAML documents.
+Like kubectl, the module has two readers. `load` and `load_all` read a file such as a kubeconfig. `load_stream` reads
+the input of `kubectl apply -f`, which kubectl first splits into JSON and YAML documents.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from attrs import Factory, define
 MAX_DEPTH: Final = 200
 MAX_ALIASED: Final = 1_000_000
 """The most values that aliases may expand to. Ten lines of nested aliases can expand to billions."""
+CHARACTERS_PER_VALUE: Final = 100
+"""A string counts as one more value for this many characters, because JSON repeats it in full for each alias."""
 
 _WORDS: Final = {
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON", "true", "True", "TRUE"), True),
@@ -43,9 +45,10 @@ _TYPES: Final[dict[str, set[type]]] = {
     f"{_TAG}null": {type(None)},
 }
 _JSON_START: Final = re.compile(r"[ \t\r\n]*(?=\{)")
-# Unlike YAML, kubectl allows a comment directly after the dashes, and a byte order mark at the start of each document.
-_SEPARATOR: Final = re.compile(r"^---[ \t]*(#.*)?\r?\n\ufeff?", re.MULTILINE)
-_GLUED_SEPARATOR: Final = re.compile(r"^---[^\s#]", re.MULTILINE)
+# Unlike YAML, kubectl allows a comment or any Unicode space directly after the dashes, and a byte order mark at the
+# start of each document.
+_SEPARATOR: Final = re.compile(r"^---[^\S\r\n]*(#.*)?\r*\n\ufeff?", re.MULTILINE)
+_GLUED_SEPARATOR: Final = re.compile(r"^---[^ \t\r\n]", re.MULTILINE)
 _BASE64: Final = re.compile(r"([\w+/]{4})*+([\w+/]{2}==|[\w+/]{3}=)?", re.ASCII)
 # The parts of a message in which PyYAML's pure Python parser quotes the file. Its C parser never does.
 _QUOTATION: Final = re.compile(r""", but found .*|(?:(?<=character)|(?<=handle)) ['"].*['"]| 0x\w+""")
@@ -67,26 +70,40 @@ def load_all(data: bytes | str, text_keys: Container[str] = ()) -> list[Any]:
         ValueError: The file cannot be parsed. The message gives the line number but not the line, which may contain
             a secret.
     """
+    return list(_documents(data, text_keys))
+
+
+def load(data: bytes | str, text_keys: Container[str] = ()) -> Any:
+    """Return the first non-empty document, or None if there is none. Raise `ValueError` if it cannot be parsed.
+
+    As in kubectl, the text after the `---` or `...` that ends this document need not be YAML.
+    """
+    return next(_documents(data, text_keys), None)
+
+
+def _documents(data: bytes | str, text_keys: Container[str]) -> Iterator[Any]:
     text = _text(data).removeprefix("\ufeff")
     if text.lstrip().startswith("{"):
         with suppress(ValueError, RecursionError):  # A YAML flow mapping also starts with a brace.
-            return list(_json_documents(text))
+            yield from list(_json_documents(text))  # Yield nothing unless the whole text is JSON.
+            return
     import yaml  # noqa: PLC0415
 
     events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
     try:
         # Each builder consumes the events of one document from the shared stream.
-        documents = [_Builder(events, text_keys).value(event) for event in events if isinstance(event, yaml.NodeEvent)]
+        for root in (event for event in events if isinstance(event, yaml.NodeEvent)):
+            document = _Builder(events, text_keys).value(root)
+            # Wrong indentation can end a document early. Unless the end is an explicit `...`, read one more event,
+            # which raises if neither `---` nor the end of the file follows.
+            if not next(events).explicit:
+                next(events)
+            if document is not None:
+                yield document
     except yaml.MarkedYAMLError as error:
         raise _error(error.problem_mark, error.problem) from None
     except yaml.YAMLError:
         raise ValueError("control characters are not allowed in YAML") from None
-    return [document for document in documents if document is not None]
-
-
-def load(data: bytes | str, text_keys: Container[str] = ()) -> Any:
-    """Return the first document, or None if the file is empty. Raise `ValueError` if it cannot be parsed."""
-    return next(iter(load_all(data, text_keys)), None)
 
 
 def load_stream(data: bytes | str) -> Iterator[Document]:
@@ -114,12 +131,14 @@ def load_stream(data: bytes | str) -> Iterator[Document]:
     # The rest is YAML. Blanks take the place of the JSON documents, so that the parser reports the true positions.
     column = offset - (text.rfind("\n", 0, offset) + 1)
     rest = "\n" * (line - 1) + " " * column + text[offset:]
+    rest = rest.replace("\r\n", "\n")  # kubectl does this before it parses, so CR CR LF is a single line break.
     rest = rest.removesuffix("\n") + "\n"  # kubectl ends the last line too, which changes a block scalar there.
+    rest = _SEPARATOR.sub("---\n", rest)
     # YAML would read `---apiVersion: v1` as a key, and so merge two documents. kubectl rejects it too.
     if glued := _GLUED_SEPARATOR.search(rest):
         line = rest.count("\n", 0, glued.start()) + 1
         raise ValueError(f"line {line}, column 4: the document separator --- must be followed by a line break")
-    events = _events(_SEPARATOR.sub("---\n", rest))
+    events = _events(rest)
     for event in events:
         if type(event).__name__ == "DocumentStartEvent":
             root = next(events)
@@ -212,6 +231,7 @@ class _Builder:
                     value |= _members(key, name, member)
             case _:
                 value = _scalar(event)
+                self._size += len(event.value) // CHARACTERS_PER_VALUE
                 if as_text and isinstance(value, int | float):
                     value = event.value
         if event.anchor:
@@ -232,7 +252,7 @@ class _Builder:
         self._size += size
         self._aliased += size
         if self._aliased > MAX_ALIASED:
-            raise _error(event.start_mark, f"aliases repeat more than {MAX_ALIASED:,} values")
+            raise _error(event.start_mark, f"aliases repeat more than {MAX_ALIASED:,} values, or too much text")
         return value
 
 

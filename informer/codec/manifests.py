@@ -30,6 +30,10 @@ def load_manifests(text: str | bytes) -> list[dict[str, Any]]:
     that has neither `apiVersion` nor `kind` gets them from a typed list. As in kubectl, every document with a top-level
     field `items` counts as a list. Objects are not validated against a schema, and no namespace is filled in.
 
+    The parser, libyaml, rejects two forms that kubectl accepts: a backslash before an apostrophe in a double-quoted
+    string, and an unquoted item that ends with a colon, as in `[ls, remote:, -v]`. Remove the backslash, or quote the
+    item.
+
     Parsing blocks, so in a coroutine pass a large file to `asyncio.to_thread`.
 
     Args:
@@ -44,8 +48,8 @@ def load_manifests(text: str | bytes) -> list[dict[str, Any]]:
         TypeError: `text` is not a string or bytes.
         ValueError: The text is not valid YAML or JSON, a document or item is not an object with `apiVersion` and
             `kind`, or a list contains another list. It is also raised if values are nested more than 200 levels deep,
-            or if aliases add more than about a million values. The message gives the position and never quotes the
-            text, which may contain a Secret.
+            or if aliases add more than about a million values or 100 MB of text. The message gives the position and
+            never quotes the text, which may contain a Secret.
     """
     if not isinstance(text, str | bytes):
         raise TypeError(f"text must be str or bytes, not {type(text).__name__}; for a file, pass path.read_bytes()")
@@ -65,9 +69,9 @@ class _Copier:
 
     def copy(self, value: Any, line: int, depth: int = 0) -> Any:
         """Return a deep copy of a value from the document that starts on this line."""
-        self._values_left -= 1
+        self._values_left -= 1 + _own_characters(value) // kube_yaml.CHARACTERS_PER_VALUE
         if self._values_left < 0:
-            raise _error(line, f"aliases repeat more than {kube_yaml.MAX_ALIASED:,} values")
+            raise _error(line, f"aliases repeat more than {kube_yaml.MAX_ALIASED:,} values, or too much text")
         if depth > kube_yaml.MAX_DEPTH:
             raise _error(line, f"the document is nested more than {kube_yaml.MAX_DEPTH} levels deep")
         if isinstance(value, dict):
@@ -77,6 +81,13 @@ class _Copier:
         if isinstance(value, int | float):
             return _number_as_sent(value, line)
         return value
+
+
+def _own_characters(value: Any) -> int:
+    """Return the length of a string, or the total length of a mapping's keys."""
+    if isinstance(value, dict):
+        return sum(map(len, value))
+    return len(value) if isinstance(value, str) else 0
 
 
 def _number_as_sent(number: float, line: int) -> float:

@@ -77,3 +77,24 @@ def test_dump() -> None:
     document = {word: word for word in ("y", "1e3", "089", "0o7", "=", "<<", "12:30", "2024-01-01", ".inf", "")}
     text = kube_yaml.dump(document)
     assert kube_yaml.load(text) == yaml.safe_load(text) == document
+
+
+@pytest.mark.parametrize("first", ["a: 1", '{"a": 1}', "---\n---\na: 1"])
+@pytest.mark.parametrize("notes", ["---\nnote: ask: Zoë", "--- @Zoë's", "...\n@Zoë's"])
+def test_load_ignores_notes_after_the_first_document(first: str, notes: str) -> None:
+    """When the text after a separator is not YAML, it should only fail if all documents are requested."""
+    assert kube_yaml.load(f"{first}\n{notes}") == {"a": 1}
+    with pytest.raises(ValueError, match=r"^line "):
+        kube_yaml.load_all(f"{first}\n{notes}")
+
+
+def test_load_rejects_a_document_that_indentation_cuts_short() -> None:
+    """When only the first line is indented, it should raise instead of dropping the other lines."""
+    with pytest.raises(ValueError, match=r"^line 2, column 1"):
+        kube_yaml.load(" a: 1\nb: 2\n")
+
+
+def test_load_limits_aliases_of_long_strings() -> None:
+    """When aliases expand a small file to 200 MB of text, it should raise."""
+    with pytest.raises(ValueError, match="too much text"):
+        kube_yaml.load(f"a: &a {'x' * 5000}\nb: &b [{'*a,' * 200}]\nc: [{'*b,' * 200}]")

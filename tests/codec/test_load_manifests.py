@@ -42,6 +42,9 @@ FILES = {
     f"{YAML}---#comment\n{YAML}": [WIDGET] * 2,
     f"\ufeff{YAML}---\n\ufeff{YAML}".replace("\n", "\r\n"): [WIDGET] * 2,
     f"{YAML}spec: |\n  a\n  ---\n".replace("\n", "\r\n"): [WIDGET | {"spec": "a\n---\n"}],
+    f"{YAML}spec: |\n  a\n  b\n---\n{YAML}".replace("\n", "\r\r\n"): [WIDGET | {"spec": "a\nb\n"}, WIDGET],
+    f"---\n# a\n{YAML}".replace("\n", "\r"): [WIDGET],
+    f"{YAML}---\xa0\n{YAML}--- \u3000# a\n{YAML}": [WIDGET] * 3,
     f"\n{JSON}{JSON}\n\t{JSON}\t": [WIDGET] * 3,
     f"{JSON}\n---\n{JSON}\n---\n{YAML}": [WIDGET] * 3,
     json.dumps(WIDGET | {"spec": ["😀", 2.0, 2.5]}, indent="\t"): [WIDGET | {"spec": ["😀", 2, 2.5]}],
@@ -77,6 +80,7 @@ INVALID = {
     "tag handle": (f"{YAML}spec: !hunter2!a b", "line 3, column 7: found undefined tag handle"),
     "block scalar": (f"{YAML}spec: |@hunter2", "line 3, column 8: "),
     "text glued to a separator": (f"{YAML}data: hunter2\n---{YAML}", "line 4, column 4: .* followed by a line break"),
+    "text after a no-break space": (f"{YAML}---\xa0{YAML}", "line 3, column 4: .* followed by a line break"),
     "four dashes": (f"{YAML}data: hunter2\n----: a\n", "line 4, column 4: .* followed by a line break"),
     "base64": (f"{YAML}spec: !!binary hunter2@x", "line 3, column 7: .* valid base64"),
 }
@@ -152,3 +156,13 @@ def test_a_path() -> None:
     """When it is given a path instead of a file's content, it should say how to read the file."""
     with pytest.raises(TypeError, match=r"text must be str or bytes, not \w+Path; .*read_bytes"):
         load_manifests(Path("site.yaml"))
+
+
+@pytest.mark.parametrize("anchored", ["TEXT", "{? TEXT : 1}"], ids=["value", "key"])
+@pytest.mark.parametrize(("documents", "aliases"), [(1, 400), (4, 100)])
+def test_aliases_of_long_strings_are_limited(anchored: str, documents: int, aliases: int) -> None:
+    """When aliases repeat a long string, it should accept 50 MB of text, but not 200 MB in one or more documents."""
+    head = f"{YAML}a: &a {anchored.replace('TEXT', 'x' * 5000)}\nb: &b [{'*a,' * 100}]\n"
+    assert len(load_manifests(f"{head}c: [{'*b,' * 100}]")[0]["c"]) == 100
+    with pytest.raises(ValueError, match=r"aliases repeat .* too much text"):
+        load_manifests(f"{head}c: [{'*b,' * aliases}]\n---\n" * documents)
