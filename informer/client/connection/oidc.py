@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import threading
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -43,10 +44,12 @@ class _Chain:
     Attributes:
         newest: The latest tokens of the series. The earlier ones may no longer be valid.
         problem: The reason why the latest tokens could not be written to the kubeconfig, if any.
+        lock: Held during a renewal if there is no file to lock. The clients may run in different threads.
     """
 
     newest: dict[str, str] = Factory(dict)
     problem: str = ""
+    lock: threading.Lock = Factory(threading.Lock)
 
 
 # Maps the `_key` of every set of tokens, old or new, to its chain, at about 100 bytes for each renewal. This finds the
@@ -66,11 +69,11 @@ async def fetch_token(user: User, ahead: float) -> tuple[str, float]:
     if "id-token" in config and not claims(config["id-token"]):
         raise user.error("auth-provider gave no token: its id-token is not a JWT; log in again", ValueError)
     until = time.time() + (ahead if "refresh-token" in config else 0)
-    chain = _chains.get(_key(user, config))
+    chain = _chains.setdefault(_key(user, config), _Chain())
     # Also retry storing the tokens if the file lacked this user last time, because another program may have been
     # rewriting it.
-    if _due(config) <= until or (chain and chain.problem == _NOT_IN_FILE):
-        async with token_storage.locked(user.file):
+    if _due(config) <= until or chain.problem == _NOT_IN_FILE:
+        async with token_storage.locked(user.file, fallback=chain.lock):
             config = await _renew_to_the_end(user, until)
     return config["id-token"], _due(config)
 

@@ -32,11 +32,22 @@ class NoFreshTokenError(Exception):
 
 
 def token_of(api_client: Any) -> str:
-    """Return the client's `Bearer ...` header value, or "" if it has no token or comes from `informer.connect`."""
+    """Return the client's token as `Bearer ...`, or "" if it has no token or comes from `informer.connect`."""
     if connected_session(api_client):
         return ""
     keys = getattr(getattr(api_client, "configuration", None), "api_key", None)
-    return str(keys.get("BearerToken") or "").rstrip() if isinstance(keys, Mapping) else ""
+    key = str(keys.get("BearerToken") or "").rstrip() if isinstance(keys, Mapping) else ""
+    return f"Bearer {key}" if key and _adds_prefix(api_client.configuration) else key
+
+
+def _set_token(configuration: Any, token: str) -> None:
+    configuration.api_key["BearerToken"] = token.removeprefix("Bearer ") if _adds_prefix(configuration) else token
+
+
+def _adds_prefix(configuration: Any) -> bool:
+    """Return whether the client takes the scheme from `api_key_prefix`, so that `api_key` holds the bare token."""
+    prefixes = getattr(configuration, "api_key_prefix", None)
+    return isinstance(prefixes, Mapping) and bool(prefixes.get("BearerToken"))
 
 
 def fingerprint(api_client: Any) -> int:
@@ -67,11 +78,10 @@ async def refresh(api_client: Any, refused: int) -> None:
     async with _locks.setdefault(configuration, asyncio.Lock()):
         if fingerprint(api_client) == refused:
             try:
-                configuration.api_key["BearerToken"] = await without_credentials(
-                    lambda: _fetch_token(configuration.host, token_of(api_client))
-                )
+                token = await without_credentials(lambda: _fetch_token(configuration.host, token_of(api_client)))
             except (ConfigError, OSError) as error:
                 raise NoFreshTokenError(str(error)) from None
+            _set_token(configuration, token)
 
 
 async def _fetch_token(server: str, refused: str) -> str:

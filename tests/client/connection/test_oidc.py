@@ -9,13 +9,14 @@ import errno
 import json
 import os
 import ssl
+import traceback
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from informer import connect
+from informer import connect, connect_from_data
 from informer.client.http.single_request import request
 from informer.codec import kube_yaml
 from tests.kubeconfigs import failure, isolate, write
@@ -278,3 +279,53 @@ async def test_proxy(provider: Provider, path: Path, monkeypatch: pytest.MonkeyP
         monkeypatch.setenv("HTTPS_PROXY", f"http://me:p%40ss@{proxy}")
         await use(path)
     assert {head.split()[1] for head in heads} == {b"issuer.test:443"}
+
+
+async def test_a_cancelled_login_leaves_no_token_in_the_traceback(provider: Provider, path: Path) -> None:
+    """When `connect` is cancelled while the issuer hangs, it should leave no secret in any frame's local variables."""
+    provider.delay = 30
+    with pytest.raises(TimeoutError) as caught:
+        await asyncio.wait_for(asyncio.create_task(use(path)), 1)
+    report = traceback.TracebackException.from_exception(caught.value.__cause__, capture_locals=True)
+    text = "".join(report.format())
+    assert "in connect" in text
+    assert "s3cret" not in text
+
+
+async def test_a_failed_early_renewal_is_retried_after_a_delay(provider: Provider, path: Path) -> None:
+    """When the issuer rejects an early renewal, it should try again after 10 s, and not with every request."""
+    provider.lifetime = 100
+    async with connect(path) as api:
+        valid = provider.refresh_token
+        provider.refresh_token = "another"
+        await asyncio.sleep(61)
+        await request(api, "GET", "/api", timeout=60)
+        assert valid in provider.received
+        provider.received.clear()
+        for _ in range(5):
+            await request(api, "GET", "/api", timeout=60)
+        assert provider.received == []
+        provider.refresh_token = valid
+        await asyncio.sleep(10)
+        await request(api, "GET", "/api", timeout=60)
+    assert len(provider.issued) == 2
+
+
+async def test_clients_of_a_kubeconfig_in_memory_share_one_renewal(provider: Provider, path: Path) -> None:
+    """When several clients open together from one kubeconfig in memory, it should redeem the refresh token once."""
+
+    async def use_content() -> None:
+        async with connect_from_data(path.read_bytes(), allow_auth_provider=True) as api:
+            await request(api, "GET", "/api", timeout=60)
+
+    await asyncio.gather(*(use_content() for _ in range(3)))
+    assert provider.received == ["s3cret-0"]
+
+
+async def test_notes_after_a_separator_survive_a_renewal(provider: Provider, path: Path) -> None:
+    """When the kubeconfig has notes after `---`, it should store the new tokens and keep the notes."""
+    notes = "---\n@team: todo: rotate\n"
+    path.write_bytes(f"{HEAD}        refresh-token: s3cret-0\n{notes}".replace("URL", provider.url).encode())
+    await use(path)
+    assert stored(path)["refresh-token"] == provider.refresh_token
+    assert path.read_bytes().endswith(notes.encode())

@@ -7,6 +7,7 @@ import importlib
 import inspect
 import json
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,9 +21,10 @@ from informer import (
     WatchOptions,
     checks,
 )
-from informer.client.http.api_client import find_api_client, refusal, send
+from informer.client.http.api_client import find_api_client, refusal, send, with_own_connections
 from informer.testing import End, FakeApiServer, faults, match
 from tests.clients import CLIENTS, open_blocking_client, open_client
+from tests.security.tls import Authority
 from tests.support import WIDGETS
 
 TRICKY = "env in (a,b),app!=x y,k=%2B+/&=ü"
@@ -235,3 +237,15 @@ async def test_no_configuration(client: str) -> None:
         for take in (InformerFactory, lambda api: ApiListerWatcher(api, WIDGETS)):
             with pytest.raises(ValueError, match=r"has no server address; load a configuration before"):
                 take(api)
+
+
+async def test_a_client_with_an_unreadable_ca_file_is_used_itself(
+    client: str, server: FakeApiServer, tmp_path: Path
+) -> None:
+    """When a client's CA file has been emptied or deleted, it should use that client instead of a copy."""
+    file = Authority.create(tmp_path / "authority").root.cert
+    async with open_client(client, server.url, ssl_ca_cert=str(file)) as api:
+        file.write_bytes(b"")
+        assert await with_own_connections(api) is api
+        file.unlink()
+        assert await with_own_connections(api) is api

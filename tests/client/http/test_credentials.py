@@ -183,3 +183,20 @@ async def test_the_factory_passes_a_function_on(client: str, server: FakeApiServ
             await factory.wait_for_sync(timeout=20)
     assert asked == ["fetch"]
     assert not home.runs.exists()
+
+
+@pytest.mark.parametrize("in_kubeconfig", ["t-1", "t-2"], ids=["same token", "new token"])
+async def test_api_key_prefix_is_not_doubled(
+    client: str, server: FakeApiServer, home: Home, in_kubeconfig: str
+) -> None:
+    """When a client that uses `api_key_prefix` gets a 401, it should send the kubeconfig's token with one prefix."""
+    home.write(robot={"token": in_kubeconfig})
+    server.tokens = {"another"}
+    settings = {"api_key": {"BearerToken": "t-1"}, "api_key_prefix": {"BearerToken": "Bearer"}}
+    async with open_client(client, server.url, **settings) as api:
+        source = ApiListerWatcher(api, WIDGETS)
+        with pytest.raises(ApiError, match="401"):
+            await source.list(ListOptions())
+        server.tokens = {in_kubeconfig}
+        await source.list(ListOptions())
+        assert api.configuration.api_key == {"BearerToken": in_kubeconfig}
