@@ -296,7 +296,8 @@ class FakeListerWatcher:
                 yield signal
             if period is not None and time() >= next_bookmark:
                 next_bookmark = time() + period
-                watch.position = max(watch.position, history.version)
+                if not served.table.since(watch.position):  # a bookmark must not skip an undelivered change
+                    watch.position = max(watch.position, history.version)
                 yield Bookmark(str(watch.position))
             if not served.table.since(watch.position) and not watch.signals:
                 try:

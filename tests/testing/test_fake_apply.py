@@ -162,3 +162,35 @@ async def test_invalid_apply_is_rejected(
     assert got == status
     assert message in answer["message"]
     assert server.objects(WIDGETS) == server.objects(PODS) == []
+
+
+async def apply_containers(http: Http, names: str, manager: str = "operator") -> str:
+    """Apply a pod with one container for each letter, and return the letters of the resulting containers."""
+    spec = {"containers": [{"name": name, "image": "x"} for name in names]}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
+    _, stored = await apply(http, pod, path=PODS.path("default", "p"), manager=manager)
+    return "".join(container["name"] for container in stored["spec"]["containers"])
+
+
+@pytest.mark.parametrize(
+    ("live", "applied", "merged"),
+    [
+        ("ab", "ba", "ba"),
+        ("b", "ab", "ab"),
+        ("axb", "ba", "xba"),
+        ("xay", "ca", "xcay"),
+        ("xay", "ac", "xayc"),
+        ("axbyc", "cadb", "xycadb"),
+    ],
+)
+async def test_list_items_get_the_applied_order(http: Http, live: str, applied: str, merged: str):
+    """When an apply inserts or reorders list items, it should give the order observed on Kubernetes 1.34."""
+    await apply_containers(http, live, manager="other")
+    assert await apply_containers(http, applied) == merged
+
+
+async def test_omitted_list_item_is_removed_despite_an_edit(server: FakeApiServer, http: Http):
+    """When an apply omits its list item, it should be removed even if another manager has edited a field in it."""
+    await apply_containers(http, "ab")
+    server.patch(PODS, "p", [{"op": "replace", "path": "/spec/containers/1/image", "value": "y"}])
+    assert await apply_containers(http, "a") == "a"

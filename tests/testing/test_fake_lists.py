@@ -327,3 +327,12 @@ async def test_core_group_is_served_under_api(server: FakeApiServer, http: Http)
     server.create(PODS, {"metadata": {"name": "p"}})
     status, body = await http("GET", "/api/v1/namespaces/default/pods/p")
     assert (status, body["kind"], body["apiVersion"]) == (200, "Pod", "v1")
+
+
+async def test_version_zero_with_a_continue_token_is_accepted(server: FakeApiServer, http: Http):
+    """When a LIST has resourceVersion=0 and a continue token, it should return the next page."""
+    for name in "ab":
+        server.create(WIDGETS, widget(name))
+    _, first = await http("GET", PATH, limit="1")
+    _, second = await http("GET", PATH, resourceVersion="0", **{"continue": first["metadata"]["continue"]})
+    assert names(second) == ["b"]

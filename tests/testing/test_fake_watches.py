@@ -303,3 +303,22 @@ async def test_closed_watch_is_released_immediately(server: FakeApiServer, http:
     await server.wait_until(lambda: server.open_watches() == 0)
     assert loop_time() == 1000
     assert server.table(WIDGETS)[0].table.listeners == set()
+
+
+async def test_initial_events_can_be_turned_off(server: FakeApiServer, http: Http):
+    """When a watch has no version and sendInitialEvents=false, it should send only later changes."""
+    server.create(WIDGETS, widget("a"))
+    async with http.watch(sendInitialEvents="false", resourceVersionMatch="NotOlderThan", timeoutSeconds="1") as answer:
+        server.create(WIDGETS, widget("b"))
+        assert await events(answer) == [("ADDED", "b", "3")]
+
+
+async def test_resource_added_after_the_restored_version_can_be_watched(server: FakeApiServer, http: Http):
+    """When a restore goes back to before a resource was added, a new watch of that resource should not expire."""
+    server.remove_resource(WIDGETS)
+    server.create(CLUSTERS, {"metadata": {"name": "c"}})
+    server.add_resource(WIDGETS)
+    server.restore("1")
+    async with http.watch(resourceVersion="1", timeoutSeconds="1") as answer:
+        server.create(WIDGETS, widget("a"))
+        assert await events(answer) == [("ADDED", "a", "2")]

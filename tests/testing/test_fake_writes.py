@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -579,3 +579,10 @@ def test_deeply_nested_object_can_be_updated():
     assert cluster.update(WIDGETS, created)["metadata"] == created["metadata"]
     created["spec"] = json.loads('{"a":' * 600 + "true" + "}" * 600)
     assert cluster.update(WIDGETS, created)["metadata"]["generation"] == 2
+
+
+@pytest.mark.parametrize("time", ["2026-01-01T12:00+02:00", "2026-01-01T10:00"])
+def test_timestamps_are_in_utc(time: str):
+    """When `now` returns a time with an offset, it should be converted to UTC. A naive time counts as UTC."""
+    cluster = FakeCluster([WIDGETS], now=lambda: datetime.fromisoformat(time))
+    assert cluster.create(WIDGETS, widget("a"))["metadata"]["creationTimestamp"] == "2026-01-01T10:00:00Z"

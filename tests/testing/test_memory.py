@@ -315,3 +315,14 @@ async def test_writes_default_to_the_namespace_of_the_source() -> None:
     source.delete("a")
     assert (await source.list(ListOptions())).items == []
     assert source.create("b", namespace="other").key == "other/b"
+
+
+async def test_periodic_bookmark_skips_no_change():
+    """When an object changes while the reader is busy and a bookmark is due, it should still be delivered."""
+    source = FakeListerWatcher(WIDGETS, bookmark_period=5)
+    source.create("a")
+    async with source.watch(WatchOptions(resource_version="1", timeout=9)) as events:
+        await anext(events)
+        await asyncio.sleep(6)
+        source.create("b")
+        assert await read(events) == [("bookmark", "2", "False"), ("item", "default/b", "{}")]

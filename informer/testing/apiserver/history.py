@@ -175,6 +175,7 @@ class History:
             )
         for table in self.tables:
             table.objects = table.at(version)
+            table.forgotten = min(table.forgotten, version)
             del table.log[len(table.log) - len(table.since(version)) :]
         self.version = version
 

@@ -121,7 +121,7 @@ def snapshot(history: History, served: Served, query: Mapping[str, str], limit: 
     """Choose the snapshot for a LIST from its resource version or continue token, or raise a 400, 410 or 504 error."""
     now = Snapshot(history.version, served.table.objects)
     if token := query.get("continue"):
-        if query.get("resourceVersion"):
+        if query.get("resourceVersion", "") not in ("", "0"):
             raise api_errors.bad_request("specifying resource version is not allowed when using continue")
         version, after = _read_token(token)
         if version == -1:  # the token from a 410 response, which continues from the latest state

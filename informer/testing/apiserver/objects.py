@@ -10,7 +10,7 @@ import random
 import re
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, Final, Literal, TypeAlias
 
 from attrs import Factory, define, field, frozen
@@ -403,7 +403,8 @@ class Objects:
         return found is not None and (found.tree.get("status") or {}).get("phase") == "Terminating"
 
     def _timestamp(self) -> str:
-        return self.now().strftime("%Y-%m-%dT%H:%M:%SZ")
+        now = self.now()
+        return (now.astimezone(UTC) if now.tzinfo else now).strftime("%Y-%m-%dT%H:%M:%SZ")
 
     def _put(self, served: Served, key: Key, new: Mapping[str, Any], *, dry_run: bool) -> Stored:
         if dry_run:

@@ -112,8 +112,8 @@ class WatchServer:
             await exchange.write(_line("ERROR", encode(refusal.body)))
             await exchange.finish(End.CLOSE)
             return
-        initial = streaming or version == 0
-        watch = OpenWatch(request, served, self.history.version if initial else version)
+        initial = streaming if "sendInitialEvents" in request.query else version == 0
+        watch = OpenWatch(request, served, self.history.version if initial or version == 0 else version)
         present = sorted(served.table.objects.items()) if initial else []
         self.open.add(watch)
         self.notify()
