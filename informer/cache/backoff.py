@@ -18,6 +18,8 @@ MAX_BACKOFF_SECONDS = 30.0
 """The default for the longest delay after a failure, before jitter."""
 LIMITER_PERIOD_SECONDS = 6.0
 """The default for the time between two requests, once the rate limiter's burst is used up."""
+HEALTHY_SECONDS = 10.0
+"""How long watches must have been open without a failure before the backoff is reset."""
 RETRY_AFTER_CAP = 300.0
 """The longest Retry-After that is honored, in seconds. A longer one is shortened and logged, because the cache would
 otherwise become uselessly stale.
@@ -43,6 +45,8 @@ class RetryDelays:
     rng: Callable[[], float] = field(default=random.random, repr=False)
     _steps: int = field(default=0, init=False)
     _last: float = field(default=0.0, init=False)
+    _watched_since_reset: float = field(default=0.0, init=False)
+    _watched_since_failure: float = field(default=0.0, init=False)
     _interrupted: asyncio.Event = field(factory=asyncio.Event, init=False, repr=False, eq=False)
 
     def next(self, retry_after: float | None = None) -> float:
@@ -61,19 +65,26 @@ class RetryDelays:
         self._last = delay
         return delay
 
+    def on_failure(self) -> None:
+        """Record that a request failed, whether or not a delay follows."""
+        self._watched_since_failure = 0.0
+
     @property
     def healthy_after(self) -> float:
-        """How many seconds a watch must last to prove the server healthy: 10, or the preceding delay if that was
-        longer.
+        """How many seconds the next watch must last to prove the server healthy.
+
+        Watches must have been open for `HEALTHY_SECONDS` since the last failure, and in total for as long as the last
+        delay. Their times add up, because a proxy, `watch_timeout` or `relist_period` may keep every watch short.
         """
-        return max(10.0, self._last)
+        return max(HEALTHY_SECONDS - self._watched_since_failure, self._last - self._watched_since_reset)
 
     def survived(self, seconds: float) -> bool:
-        """Reset the backoff and return True if a watch that lasted `seconds` proves the server healthy."""
+        """Record a watch that lasted `seconds`. If it proves the server healthy, reset the backoff and return True."""
         if seconds < self.healthy_after - EARLY:
+            self._watched_since_reset += seconds
+            self._watched_since_failure += seconds
             return False
-        self._steps = 0
-        self._last = 0.0
+        self._reset()
         return True
 
     async def wait(self, seconds: float, *, at_least: float) -> None:
@@ -90,9 +101,12 @@ class RetryDelays:
         """End the current `wait` and reset the backoff, so that the next retry is quick if a restarting server fails
         once more.
         """
-        self._steps = 0
-        self._last = 0.0
+        self._reset()
         self._interrupted.set()
+
+    def _reset(self) -> None:
+        self._steps = 0
+        self._last = self._watched_since_reset = 0.0
 
 
 @define

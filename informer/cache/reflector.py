@@ -266,11 +266,15 @@ class Reflector(Generic[T]):
         self._recorder.request(phase.verb, "ok" if error is None else _outcome(error))
         if error is None:
             return
+        self._backoff.on_failure()
         at_once = self._state.on_error(self._phase, error, asyncio.get_running_loop().time())
+        delay = 0.0 if at_once else self._backoff.next(error.retry_after if isinstance(error, ApiError) else None)
         if self._phase is not Phase.WATCH and self._state.overdue and not self._state.must_list:
-            self._schedule_relist()
+            # Leave as much time for a watch as the backoff takes. Otherwise the list could be due again when the
+            # backoff ends, and no watch would ever reset the backoff.
+            self._schedule_relist(at_least=delay + min(delay, RELIST_RETRY_SECONDS))
         if not at_once:
-            await self._back_off(error)
+            await self._back_off(error, delay)
         # A required list has failed and watching resumes. Record the failure, so that health does not report `live`.
         elif self._state.overdue and not self._state.must_list:
             self._connection.failed(error)
@@ -300,7 +304,7 @@ class Reflector(Generic[T]):
             self._slow_call.cancel()
         return None
 
-    def _schedule_relist(self) -> None:
+    def _schedule_relist(self, *, at_least: float = 0.0) -> None:
         """Set the time at which the watch is interrupted for the next list: a requested, retried or periodic list."""
         state = self._state
         self._waiting = [published for published in self._waiting if not published.done()]
@@ -310,12 +314,11 @@ class Reflector(Generic[T]):
             delay = min(state.unconfirmed_seconds, RELIST_RETRY_SECONDS * 2 ** min(state.failed_lists - 1, 10))
         else:
             delay = math.inf if self._relist_period is None else self._relist_period * (0.9 + 0.2 * self._rng())
-        self._relist_at = asyncio.get_running_loop().time() + delay
+        self._relist_at = asyncio.get_running_loop().time() + max(delay, at_least)
 
     # ------------------------------------------------------------------ failures and their end
 
-    async def _back_off(self, error: Exception) -> None:
-        delay = self._backoff.next(error.retry_after if isinstance(error, ApiError) else None)
+    async def _back_off(self, error: Exception, delay: float) -> None:
         self._connection.failed(error)
         self._failed_phase = self._phase
         self._watch_has_failed |= self._phase is Phase.WATCH

@@ -321,8 +321,8 @@ class ReflectorState:
             case Phase.CHECK_VERSION:  # keep watching; RBAC may allow watch but not list
                 self.restore_check.reset()
         if isinstance(error, ApiError) and (error.expired or error.version_too_large):
-            # Skip the backoff only for the first such error since the last healthy watch. Otherwise a list and a 410
-            # could alternate in a hot loop.
+            # Skip the backoff only for the first such error since the last healthy watch or outage. Otherwise a list
+            # and a 410 could alternate in a hot loop.
             self._forget_version()
             self._expired += 1
             return self._expired == 1
@@ -333,6 +333,9 @@ class ReflectorState:
             # been healthy, because a server that rejects all watches would reject the new version too.
             self._not_understood = True
             self._forget_version()
+        if not self.must_list:
+            # Our version may expire during this outage. The backoff that follows already keeps the lists apart.
+            self._expired = 0
         return False
 
     # ------------------------------------------------------------------ in detail
@@ -367,6 +370,7 @@ class ReflectorState:
 
     def _on_failed_list(self, now: float) -> None:
         self._checked_at = now
+        self._failures = min(self._failures, 1)  # a watch must fail too before failures cause another list
         self._watches_fail = False
         self.watches_in_doubt = self._failed_watches >= 2
         self.lists_due = max(0, self.lists_due - 1)

@@ -6,6 +6,9 @@ from attrs import define
 
 from informer.core.errors import ApiError
 
+STREAM_ATTEMPTS = 3
+"""The number of consecutive failed streams after which an ordinary list is tried."""
+
 
 @define
 class StreamingLists:
@@ -14,11 +17,12 @@ class StreamingLists:
     One stream causes a fallback if the server rejects it (see `on_error` for the statuses) or never marks the end of
     its initial events. So do two streams that end early, or three that fail in any way. If the ordinary list then
     succeeds, streaming is disabled permanently. If it fails too, the server was unavailable, so streaming is tried
-    again.
+    again. It is also tried again if the third failure itself shows an outage, which may have ended just before the
+    ordinary list.
 
     Attributes:
         enabled: Whether streaming lists are configured and have not been disabled by a successful fallback.
-        problem: The reason for falling back for the next list, or an empty string if there is none.
+        problem: The reason for disabling streaming if the next ordinary list succeeds, or an empty string.
     """
 
     enabled: bool
@@ -29,7 +33,7 @@ class StreamingLists:
     @property
     def usable(self) -> bool:
         """Whether the next complete list should be a streaming list."""
-        return self.enabled and not self.problem
+        return self.enabled and not self.problem and self._failed < STREAM_ATTEMPTS
 
     def on_opened(self) -> None:
         """Record that the server accepted a stream. The stream counts as unfinished until `reset` is called."""
@@ -48,7 +52,7 @@ class StreamingLists:
             self.problem = str(error)
         elif self._unfinished >= 2:
             self.problem = "two streams ended before their list was complete"
-        elif self._failed >= 3 or status in {403, 404, 500, 501}:
+        elif (self._failed >= STREAM_ATTEMPTS and not _is_outage(error)) or status in {403, 404, 500, 501}:
             # RBAC may allow list but not watch, a gateway may not support watches, and a server may have a bug that
             # affects only streaming lists.
             self.problem = f"streaming lists fail: {error}"
@@ -58,3 +62,14 @@ class StreamingLists:
         """Clear the failure counts and the reason for a fallback."""
         self.problem = ""
         self._failed = self._unfinished = 0
+
+
+def _is_outage(error: Exception) -> bool:
+    """Return whether the server was unreachable or overloaded, which says nothing about its support for streaming.
+
+    A timeout does not count. Behind a proxy that buffers responses, every stream times out, and trying again would
+    delay each later list by minutes.
+    """
+    if isinstance(error, ApiError):
+        return error.reason == "ConnectionError" or error.status in {429, 502, 503}
+    return isinstance(error, OSError) and not isinstance(error, TimeoutError)

@@ -16,7 +16,7 @@ from informer.listerwatcher.protocol import Item, ListerWatcher, ListOptions, On
 T = TypeVar("T")
 
 EMPTY_PAGES = 100
-"""The number of empty pages after which a list fails. A few empty pages are legal, but each one costs a request.
+"""The number of consecutive empty pages after which a list fails. Empty pages are legal, but each costs a request.
 
 A page does not count if the server sent objects and a filter in the client dropped them.
 """
@@ -77,7 +77,7 @@ class _Pager(Generic[T]):
 
         Raises:
             ApiError: The source failed, the page has the same first key or continue token as an earlier page, or the
-                list has reached `EMPTY_PAGES` empty pages.
+                list has reached `EMPTY_PAGES` consecutive empty pages.
         """
         first_key: str | None = None
         active = False
@@ -94,7 +94,8 @@ class _Pager(Generic[T]):
 
         with activity.reported_to(activity.Listener(on_activity)):
             page = await list_each(self._source, options, add)
-        self._empty += first_key is None and not active
+        is_empty = first_key is None and not active
+        self._empty = self._empty + 1 if is_empty else 0
         self._require_progress(page.continue_token, first_key)
         return page
 

@@ -92,6 +92,25 @@ def test_reset(steps: int, retry_after: float | None, lived: float, reset: bool)
     assert backoff.next() == (0.8 if reset else min(30.0, 0.8 * 2**steps))
 
 
+@pytest.mark.parametrize(
+    ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
+)
+def test_short_watches_add_up(seconds: float, fail: bool, resets: list[int]) -> None:
+    """When watches add up to the last delay, with 10 s since the last failure, it should reset, in every outage."""
+    backoff = RetryDelays(rng=lambda: 0.0)
+    for _ in range(2 if resets else 1):
+        for _ in range(8):
+            backoff.next()
+        found = []
+        for number in range(1, 5):
+            if backoff.survived(seconds):
+                found.append(number)
+                break
+            if fail:
+                backoff.on_failure()
+        assert found == resets
+
+
 def test_an_outage_has_about_one_attempt_a_minute() -> None:
     """When an outage lasts 30 min and no watch ever lives, there should be no more attempts than client-go before 0.36."""
     backoff = RetryDelays(rng=lambda: 0.5)

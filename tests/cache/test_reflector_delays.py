@@ -140,6 +140,45 @@ async def test_some_empty_pages() -> None:
         assert one.store.calls == ["all 10: a"]
 
 
+async def test_empty_pages_among_full_ones_do_not_add_up() -> None:
+    """When a list has hundreds of empty pages, but never a hundred in a row, it should sync."""
+    pages = [page("10", *([] if number % 100 else [f"p{number}"]), token=f"t{number}") for number in range(300)]
+    async with running(Source([*pages, START])) as one:
+        await one.until(1)
+        assert one.store.calls == ["all 10: p0 p100 p200 a"]
+
+
+async def test_watches_that_break_early_do_not_reset_the_backoff() -> None:
+    """When every watch fails after 6 s, it should keep increasing the delay, although their times add up to more."""
+    watches = [[6, item("a", str(version)), ApiError("reset")] for version in (11, 12, 13)]
+    async with running(Source([START, *watches])) as one:
+        await one.until(30)
+        assert [time for time, _ in one.source.calls] == pytest.approx([0, 0, 6.8, 14.4, 23.6])
+
+
+@pytest.mark.parametrize(("delay", "watched"), [(5, 25), (40, 40), (200, 60)])
+async def test_backoff_of_a_failed_relist_leaves_time_to_watch(delay: float, watched: float) -> None:
+    """When a periodic list fails, it should then watch for at least as long as it backed off, up to a minute."""
+    source = Source([START, [...], ApiError("no", status=429, retry_after=delay)])
+    async with running(source, relist_period=30.0) as one:
+        await one.until(400)
+        assert source.calls[3:] == [(27 + delay, "WATCH '10'"), (27 + delay + watched, "LIST '' 500")]
+
+
+@pytest.mark.parametrize(
+    ("status", "retry_after", "retried"), [(503, None, 0.1), (429, None, 0.8), (429, 0.5, 0.5), (503, 86400, 300)]
+)
+async def test_retry_now_honors_the_delay_of_an_overloaded_server(
+    status: int, retry_after: float | None, retried: float
+) -> None:
+    """When a backoff is interrupted, it should still wait for Retry-After, or for the whole delay of a bare 429."""
+    async with running(Source([ApiError("no", status=status, retry_after=retry_after)])) as one:
+        await one.until(0.1)
+        one.reflector.retry_now()
+        await one.until(400)
+        assert [time for time, _ in one.source.calls] == pytest.approx([0, retried])
+
+
 async def test_pairs_of_list_and_410() -> None:
     """When every WATCH answers 410 at once, LISTs should be spaced by growing delays: no more than 8 in a minute."""
     source = Source([answer for number in range(200) for answer in (page(str(number + 1)), [EXPIRED])])

@@ -215,7 +215,51 @@ def test_refused_streaming_list(error: Exception, after: Phase, delayed: bool) -
     for _ in range(3):
         state.on_error(Phase.STREAM, error, 0)
     state.on_list("40", 0)
-    assert not state.streams.enabled
+    is_outage = isinstance(error, OSError) or (isinstance(error, ApiError) and error.status in {429, 503})
+    assert state.streams.enabled is is_outage
+
+
+@pytest.mark.parametrize(
+    ("error", "after"),
+    [
+        (BROKEN, Phase.STREAM),
+        (ConnectionRefusedError(), Phase.STREAM),
+        (ApiError("x", status=502), Phase.STREAM),
+        (ApiError("x", reason="Timeout"), Phase.LIST),
+        (TimeoutError(), Phase.LIST),
+        (ValueError(), Phase.LIST),
+    ],
+)
+def test_outage_replaces_only_one_streaming_list(error: Exception, after: Phase) -> None:
+    """When three streams fail and an ordinary list succeeds, it should stream again only if the cause was an outage."""
+    state = new(streaming=True)
+    for _ in range(3):
+        assert state.next_phase(0) is Phase.STREAM
+        state.on_error(Phase.STREAM, error, 0)
+    assert state.next_phase(0) is Phase.LIST
+    state.on_list("40", 0)
+    state.request_list(1)
+    assert state.next_phase(0) is after
+
+
+def test_watch_gets_a_turn_after_a_failed_list() -> None:
+    """When the backoff after a failed list is long, it should still try a watch before it lists again."""
+    state = synced()
+    for phase in (Phase.WATCH, Phase.WATCH, Phase.LIST):
+        state.on_error(phase, UNAVAILABLE, 0)
+    assert state.next_phase(UNCONFIRMED_SECONDS) is Phase.WATCH
+    state.on_error(Phase.WATCH, UNAVAILABLE, UNCONFIRMED_SECONDS)
+    assert state.next_phase(UNCONFIRMED_SECONDS) is Phase.LIST
+
+
+@pytest.mark.parametrize(("between", "at_once"), [(BROKEN, True), (UNAVAILABLE, True), (LOST, False)])
+def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: bool) -> None:
+    """When a watch fails between two 410s, it should list at once, unless that failure required a list too."""
+    state = synced()
+    state.on_error(Phase.WATCH, EXPIRED, 0)
+    state.on_list("50", 0)
+    state.on_error(Phase.WATCH, between, 0)
+    assert state.on_error(Phase.WATCH, EXPIRED, 0) is at_once
 
 
 def test_410_at_once_only_the_first_time() -> None:
@@ -315,6 +359,8 @@ def test_a_cache_that_is_not_confirmed(errors: list[Exception], after: Phase) ->
     if after is Phase.LIST:
         assert state.list_options() == NOT_OLDER
         state.on_error(Phase.LIST, UNAVAILABLE, UNCONFIRMED_SECONDS)
+        assert state.next_phase(2 * UNCONFIRMED_SECONDS - 1) is Phase.WATCH
+        state.on_error(Phase.WATCH, UNAVAILABLE, 2 * UNCONFIRMED_SECONDS - 1)
         assert state.next_phase(2 * UNCONFIRMED_SECONDS - 1) is Phase.WATCH
         assert state.next_phase(2 * UNCONFIRMED_SECONDS) is Phase.LIST
         state.on_list("41", 2 * UNCONFIRMED_SECONDS)

@@ -1,0 +1,49 @@
+"""What a complete list means for the store and for the informer's health."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer.cache.backoff import Limiter
+from informer.core.errors import ApiError, StreamBrokenError
+from tests.cache.reflecting import START, Source, page, running
+
+
+async def test_list_without_a_version_is_not_published() -> None:
+    """When a list has no resource version, it should count as a failure and leave the store alone."""
+    async with running(Source([page("", "a")])) as one:
+        await one.until(5)
+        assert one.store.calls == []
+        assert one.counter.requests == [("list", "UnreadableAnswer")]
+
+
+async def test_store_that_cannot_publish_stops_the_reflector() -> None:
+    """When the store raises an exception while it publishes a list, it should stop instead of retrying."""
+
+    async def publish() -> None:
+        async with running(Source([START])) as one:
+            one.store.error = ValueError("broken index")
+            await one.until(5)
+
+    with pytest.raises(ValueError, match="broken index"):
+        await publish()
+
+
+async def test_list_confirms_the_cache_and_ends_failures_of_lists() -> None:
+    """When a list succeeds after a failed one, it should report contact and recovery before any watch opens."""
+    source = Source([ApiError("no", status=503), 20, START])
+    async with running(source, limiter=Limiter(burst=2, period=100)) as one:
+        await one.until(25)
+        assert len(source.calls) == 2
+        assert one.connection.failures == 0
+        assert one.connection.silence == pytest.approx(25 - 20.8)
+
+
+async def test_list_does_not_end_failures_of_watches() -> None:
+    """When a list succeeds after a failed watch, it should report recovery only once a watch works."""
+    async with running(Source([START, [StreamBrokenError("x")], page("20", "b")])) as one:
+        await one.until(5)
+        assert one.store.calls[-1] == "all 20: b"
+        assert one.connection.failures == 1
+        await one.until(15)
+        assert one.connection.failures == 0

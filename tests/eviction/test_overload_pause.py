@@ -1,0 +1,46 @@
+"""The backoff that all keys of a throttle share while the API server is overloaded."""
+
+from __future__ import annotations
+
+import pytest
+from attrs import evolve
+
+from eviction import Refusal, RefusalKind
+from eviction.decide.backoff import OverloadPause
+
+OVERLOAD = Refusal(kind=RefusalKind.OVERLOADED, message="too many requests")
+
+
+@pytest.mark.parametrize(("started", "wait"), [(9, 1), (10, 1), (11, 2)])
+def test_only_a_later_attempt_increases_the_pause(started: float, wait: float) -> None:
+    """When a second attempt is rejected, it should double the pause only if it began after the first rejection."""
+    pause = OverloadPause()
+    pause.extend(OVERLOAD, now=10, started=5)
+    pause.extend(OVERLOAD, now=20, started=started)
+    assert pause.until == 20 + wait
+
+
+@pytest.mark.parametrize(("started", "wait"), [(9, 2), (10, 2), (11, 1)])
+def test_only_a_later_attempt_resets_the_pause(started: float, wait: float) -> None:
+    """When an attempt gets a normal response, it should reset the backoff only if it began after the overload."""
+    pause = OverloadPause()
+    pause.extend(OVERLOAD, now=10, started=5)
+    pause.answered(started=started)
+    pause.extend(OVERLOAD, now=20, started=19)
+    assert pause.until == 20 + wait
+
+
+def test_later_rejection_does_not_shorten_the_pause() -> None:
+    """When a rejection without Retry-After follows one with it, it should keep the later end."""
+    pause = OverloadPause()
+    pause.extend(evolve(OVERLOAD, retry_after=20), now=10, started=5)
+    pause.extend(OVERLOAD, now=11, started=5)
+    assert pause.until == 30
+
+
+def test_pause_stays_at_its_maximum_in_a_long_overload() -> None:
+    """When an overload lasts for more rejections than a float can be doubled, it should still pause for 30 s."""
+    pause = OverloadPause()
+    for now in range(2001):
+        pause.extend(OVERLOAD, now=now, started=now)
+    assert pause.until == 2030
