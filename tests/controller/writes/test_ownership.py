@@ -268,3 +268,82 @@ async def test_a_skipped_patch_needs_no_discovery(server):
         server.faults.add(match(when=lambda request: not request.plural), forbidden, times=None)
         found = await step(lambda context: context.patch_object(resource, "c", {"data": THEIRS["data"]}))
     assert (found["data"], found.get("kind")) == (THEIRS["data"], None)
+
+
+NAME_ONLY = {"metadata": {"name": "c"}}
+LABELLED = {"metadata": {"name": "c", "labels": {"a": "b"}}}
+
+
+async def apply_after_restart(server, setup, body, **options):
+    return await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, **options), setup)
+
+
+@every_cache
+@pytest.mark.parametrize("metadata", [{}, {"labels": {"a": "b"}}, {"annotations": {"a": "b"}}], ids=str)
+async def test_a_shared_object_stays_ours_after_the_last_release(server, setup, metadata):
+    """When all shared fields of an object that we created are released, it should still be accepted by adopt=False."""
+    body = config_map(**metadata)
+    for _ in range(2):
+        await apply_after_restart(server, setup, body, shared=True, adopt=False)
+    released = await apply_after_restart(server, setup, NAME_ONLY, shared=True)
+    assert [one["manager"] for one in released["metadata"]["managedFields"]] == ["websites/created"]
+    found = await apply_after_restart(server, setup, body, shared=True, adopt=False)
+    assert found["data"] == {"a": "b"}
+    assert metadata.get("annotations", {}).items() <= found.metadata.annotations.items()
+
+
+async def test_a_release_does_not_claim_the_marker_of_another_operator(server):
+    """When we release our fields in an object that someone else has marked, it should not become ours."""
+    server.create(CONFIG_MAPS, config_map(namespace="shop", annotations={"kube-informer/applied-by": "other"}))
+    for body in (LABELLED, NAME_ONLY):
+        await apply_after_restart(server, owning(), body, shared=True)
+    with pytest.raises(ValueError, match="has not made it"):
+        await apply_after_restart(server, owning(), LABELLED, shared=True, adopt=False)
+
+
+async def test_a_release_keeps_the_fields_of_get_or_create(server):
+    """When the marker is released in an object from get_or_create, it should keep the data that it was created with."""
+    async with stepping(server) as step:
+        await step(lambda context: context.get_or_create(CONFIG_MAPS, config_map(ownerReferences=[])))
+        await step(applying(NAME_ONLY | {"data": {"main": "1"}}, owned=False, adopt=False))
+        await step(applying(NAME_ONLY | {"data": {"shared": "1"}}, shared=True, adopt=False))
+        assert (await step(applying(NAME_ONLY, shared=True)))["data"] == {"a": "b", "main": "1"}
+
+
+@every_cache
+async def test_an_object_created_with_only_a_name_is_ours(server, setup):
+    """When we have created an object from only a name, it should survive a restart unchanged and then accept a label."""
+    created, again, labelled = [
+        await apply_after_restart(server, setup, body, owned=False, adopt=False)
+        for body in (NAME_ONLY, NAME_ONLY, LABELLED)
+    ]
+    assert again.resource_version == created.resource_version
+    assert labelled.metadata.labels == {"a": "b"}
+
+
+@every_cache
+async def test_a_name_only_apply_does_not_claim_an_existing_object(server, setup):
+    """When a name-only apply finds an unmarked object, it should accept it and not make it ours."""
+    server.create(CONFIG_MAPS, THEIRS)
+    found = await apply_after_restart(server, setup, NAME_ONLY, owned=False, adopt=False)
+    assert not found.metadata.annotations
+    with pytest.raises(ValueError, match="has not made it"):
+        await apply_after_restart(server, setup, LABELLED, owned=False, adopt=False)
+
+
+@pytest.mark.parametrize("verb", ["get_or_create", "create"])
+@pytest.mark.parametrize("body", [LABELLED, NAME_ONLY], ids=["sent", "skipped"])
+async def test_owned_false_warns_of_a_remaining_owner(server, caplog, verb, body):
+    """When owned=False cannot remove the owner that was set at creation, it should warn once with a fix that works."""
+    async with stepping(server, owning()) as step:
+        await step(lambda context: getattr(context, verb)(CONFIG_MAPS, config_map()))
+        await step(applying(LABELLED, shared=True))
+        assert not caplog.messages
+        for _ in range(2):
+            await step(applying(body, owned=False))
+        fixed = await step(
+            lambda context: context.patch_object(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": None}})
+        )
+    (line,) = caplog.messages
+    assert '{"metadata": {"ownerReferences": None}}' in line
+    assert owners(fixed) == []

@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Sequence
 
 from informer.controller.failures import RetryError
-from informer.controller.writes.managed_fields import applied_fields, entries, manager_name
+from informer.controller.writes.managed_fields import applied_fields, entries, manager_name, owner_uids
 from informer.controller.writes.ownership.owner_references import (
     Reference,
     controller_of,
@@ -22,6 +22,7 @@ from informer.controller.writes.ownership.owner_references import (
     references_of,
 )
 from informer.controller.writes.reconcile_writer import ReconcileWriter
+from informer.controller.writes.send.request import Request
 from informer.core.objects import KubeObject
 from informer.core.resource import Resource
 
@@ -30,7 +31,7 @@ _log = logging.getLogger("informer.controller")
 MARKER_ANNOTATION = "kube-informer/applied-by"
 """An annotation that we apply so that we still own one field after a person has edited all the others.
 
-Its value is never read. What counts is that `managedFields` lists it under the operator's field manager.
+Its value is never read. What counts is that `managedFields` lists it under one of the operator's field managers.
 """
 
 
@@ -40,6 +41,24 @@ def creator_name(reconcile: ReconcileWriter) -> str:
     It differs from the operator's usual field manager, whose next apply would remove the fields set at creation.
     """
     return manager_name(reconcile.writer.name, "created")
+
+
+def owns_marker(obj: KubeObject, manager: str) -> bool:
+    """Return whether a field manager has applied the marker annotation."""
+    fields = applied_fields(obj).get(manager, {})
+    return f"f:{MARKER_ANNOTATION}" in fields.get("f:metadata", {}).get("f:annotations", {})
+
+
+async def preserve_marker(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject, manager: str) -> None:
+    """Apply the marker under `creator_name` before a shared field manager releases it, so that the object stays ours.
+
+    The first release does this and not the last, because concurrent releases cannot tell which of them is the last.
+    """
+    if _has_creator(reconcile, obj):
+        return  # the object stays ours anyway, and this apply would remove the fields that it was created with
+    if owns_marker(obj, manager):
+        body = await _marker_body(reconcile, resource, obj)
+        await reconcile.write(resource, obj.key, Request.apply(body, creator_name(reconcile), force=True))
 
 
 async def require_no_earlier_owner(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
@@ -122,20 +141,28 @@ def _has_our_fields(reconcile: ReconcileWriter, obj: KubeObject, *, shared: bool
     """
     operator = reconcile.writer.name
     managers = applied_fields(obj).keys()
-    if operator in managers:
-        return True
-    creator = creator_name(reconcile)
-    if any(entry.get("manager") == creator for entry in entries(obj)):
+    if operator in managers or _has_creator(reconcile, obj):
         return True
     return shared and any(manager.startswith(f"{operator}/") for manager in managers)
 
 
-async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
-    """Return a command that applies the marker annotation as the operator. The uid keeps it from creating anything."""
+def _has_creator(reconcile: ReconcileWriter, obj: KubeObject) -> bool:
+    creator = creator_name(reconcile)
+    return any(entry.get("manager") == creator for entry in entries(obj))
+
+
+async def _marker_body(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> dict[str, object]:
+    """Return the body of an apply that sets only the marker annotation. The uid keeps it from creating anything."""
     operator = reconcile.writer.name
     namespace = {"namespace": obj.namespace} if obj.namespace else {}
     metadata = {"name": obj.name, **namespace, "uid": obj.uid, "annotations": {MARKER_ANNOTATION: operator}}
-    body = {"apiVersion": resource.api_version, "kind": await reconcile.writer.kind_of(resource), "metadata": metadata}
+    return {"apiVersion": resource.api_version, "kind": await reconcile.writer.kind_of(resource), "metadata": metadata}
+
+
+async def _hand_over_command(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> str:
+    """Return a command that applies the marker annotation as the operator."""
+    operator = reconcile.writer.name
+    body = await _marker_body(reconcile, resource, obj)
     apply = ["kubectl", "apply", "--server-side", "--force-conflicts", f"--field-manager={operator}", "-f", "-"]
     return f"printf %s {shlex.quote(json.dumps(body, separators=(',', ':')))} | {shlex.join(apply)}"
 
@@ -151,3 +178,17 @@ def report_adoption(reconcile: ReconcileWriter, resource: Resource, key: str) ->
     reconciled = reconcile.reconciled
     if reconciled:
         reconcile.writer.events.record(reconciled.resource, reconciled.object, "Adopted", text, warning=True)
+
+
+def warn_if_still_owned(reconcile: ReconcileWriter, resource: Resource, obj: KubeObject) -> None:
+    """Warn once per resource if an apply with `owned=False` has left the owner reference that was set at creation."""
+    if not any(one.uid == reconcile.uid for one in obj.metadata.owner_references):
+        return
+    if reconcile.uid not in owner_uids(obj, {creator_name(reconcile)}):
+        return
+    reconcile.writer.warn_once(
+        f"{resource} {obj.key} will still be deleted with its owner, because apply(owned=False) cannot remove an owner"
+        " reference that get_or_create() or create() has set. To remove the object's owner references, call"
+        ' context.patch_object(resource, name, {"metadata": {"ownerReferences": None}})',
+        same_as=("still owned", resource),
+    )

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from informer.controller.writes.ownership.adoption import MARKER_ANNOTATION, creator_name
+from informer.controller.writes.ownership.adoption import MARKER_ANNOTATION, creator_name, owns_marker
 from informer.controller.writes.ownership.owner_references import Reference, controller_of, references_of
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.request import Request
 from informer.controller.writes.verb import Attempt, Base
 from informer.controller.writes.verbs.apply_spec import ApplySpec, OwnershipMode
+from informer.core.objects import KubeObject
 
 _CREATE_ONLY = "1"
 """A resourceVersion that no object has. The server ignores it when creating, and otherwise responds 409."""
@@ -28,7 +29,7 @@ def applied_body(
     elif metadata.get("ownerReferences"):
         del metadata["ownerReferences"]
     if _needs_marker(reconcile, spec, base):
-        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name}
+        metadata["annotations"] = {MARKER_ANNOTATION: reconcile.writer.name, **(metadata.get("annotations") or {})}
     return {**spec.body, "metadata": metadata}
 
 
@@ -45,28 +46,38 @@ async def apply_request(reconcile: ReconcileWriter, spec: ApplySpec, attempt: At
     type_meta = {"apiVersion": spec.resource.api_version, "kind": await reconcile.writer.kind_of(spec.resource)}
     # Forcing takes fields from their managers. With adopt=False, we may force only in an object that we checked.
     force = base is not None or spec.adopt is not False
-    return Request.apply(type_meta | body, spec.manager, force=force)
+    # Under the usual field manager, the next apply of the same name-only body would remove the marker.
+    manager = creator_name(reconcile) if spec.mode is OwnershipMode.NAME_ONLY and base is None else spec.manager
+    return Request.apply(type_meta | body, manager, force=force)
 
 
 def _needs_marker(reconcile: ReconcileWriter, spec: ApplySpec, base: Base | None) -> bool:
     """Return whether only the marker annotation would show that the object is ours after a person edits its content.
 
     If a person changes every field that we applied, our entry in `managedFields` disappears. The next apply with
-    `adopt=False` would then reject the operator's own object.
+    `adopt=False` would then reject the operator's own object. A body with only a name leaves no entry to begin with.
     """
     if spec.adopt is not False:
         return False
+    if spec.mode is OwnershipMode.NAME_ONLY:
+        return base is None
     if spec.mode not in {OwnershipMode.GIVEN_OWNERS, OwnershipMode.UNOWNED}:
         return False  # the controller reference identifies the object, or it does not matter whose it is
-    metadata = spec.body["metadata"]
-    if metadata.get("labels") or metadata.get("annotations"):
-        return False  # these survive an edit of the content just as the marker would
     if reconcile.is_reconciled(spec.resource, spec.key):
         return False
     if spec.manager == creator_name(reconcile):
         return False  # get_or_create accepts an existing object whoever created it
+    metadata = spec.body["metadata"]
+    has_labels_or_annotations = bool(metadata.get("labels") or metadata.get("annotations"))
     if spec.manager == reconcile.writer.name:
+        if has_labels_or_annotations:
+            return False  # these survive an edit of the content just as the marker would
         controller = controller_of(references_of(spec.body))
         return controller is None or controller["uid"] != reconcile.uid
-    # A shared apply adds the marker to an object that it creates, and becomes a co-owner of an existing marker.
-    return base is None or MARKER_ANNOTATION in base.metadata.annotations
+
+    # A shared apply marks every object that it creates, because a release removes its labels and annotations too.
+    if base is None:
+        return True
+    if has_labels_or_annotations:
+        return isinstance(base, KubeObject) and owns_marker(base, spec.manager)  # keep it, but do not become a co-owner
+    return MARKER_ANNOTATION in base.metadata.annotations
