@@ -112,6 +112,15 @@ class SchemaCheck:
     def __repr__(self) -> str:
         return f"checks.schema({self._name}: {', '.join(self._schemas)})"
 
+    def __eq__(self, other: object) -> bool:
+        """Compare the schemas, because a factory shares an informer only between callers whose checks are equal."""
+        if type(self) is not SchemaCheck or type(other) is not SchemaCheck:
+            return NotImplemented  # a subclass may have state of its own
+        return (self._name, self.versions, self._schemas) == (other._name, other.versions, other._schemas)
+
+    def __hash__(self) -> int:
+        return hash(self._name)
+
     def __call__(self, obj: KubeObject, /) -> Iterable[Problem]:
         """Yield the schema violations that the API server would report if the object were created now.
 
@@ -128,9 +137,10 @@ class SchemaCheck:
                 ("apiVersion",), json.dumps(value["apiVersion"]), reason, f"one of {known}", expected_types=("string",)
             )
             return
-        for name in ("apiVersion", "kind", "metadata"):  # The API server validates these separately.
-            value.pop(name, None)
+        # These fields are never pruned, and keywords at the root, such as `minProperties`, count them.
+        kept = {name: value.pop(name) for name in _TYPE_META if name in value}
         prune_and_default(value, schema)
+        value |= kept
         validator = self._validators[version or next(iter(self._schemas))]
         for error in sorted(
             validator.iter_errors(value), key=lambda error: [str(part) for part in error.absolute_path]

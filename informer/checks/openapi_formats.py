@@ -6,7 +6,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from datetime import date
-from urllib.parse import urlsplit
+from decimal import Decimal
 
 from informer.checks.formats import duration_problem
 
@@ -45,8 +45,8 @@ _RANGES: Mapping[str, tuple[float, float]] = {
     "float": (-_FLOAT, _FLOAT),
 }
 _DATE = re.compile(r"([0-9]{4})-([0-9]{2})-([0-9]{2})")
-_TIME = re.compile(r"([0-9]{2}):([0-9]{2}):([0-9]{2})(.[0-9]+)?(z|[+-][0-9]{2}:[0-9]{2})", re.DOTALL)
-_UNIT = re.compile(r"[0-9]+\s*([A-Za-zµ]+)", re.ASCII)
+_TIME = re.compile(r"([0-9]{2}):([0-9]{2}):([0-9]{2})(.[0-9]+)?(z|[+-][0-9]{2}:[0-9]{2})")
+_UNIT = re.compile(r"([0-9]+)\s*([A-Za-zµ]+)", re.ASCII)
 _UNITS = (
     *(("ns", "nano"), ("us", "µs", "micro"), ("ms", "milli"), ("s", "sec"), ("m", "min")),
     *(("h", "hr", "hour"), ("d", "day"), ("w", "wk", "week")),
@@ -67,7 +67,7 @@ def _date(text: str) -> bool:
 
 def _date_time(text: str) -> bool:
     day, mark, time = text.lower().partition("t")
-    match = _TIME.fullmatch(time)
+    match = _TIME.fullmatch(time.partition("t")[0])  # The API server ignores everything from a second "T" on.
     return bool(mark and match and _date(day)) and bool(match and match[1] <= "23" and max(match[2], match[3]) <= "59")
 
 
@@ -75,7 +75,10 @@ def _duration(text: str) -> bool:
     """Accept a Go duration, or any string that contains a number with a unit, including days and weeks."""
     if duration_problem(text) is None:
         return True
-    units = [unit.lower() for unit in _UNIT.findall(text)]
+    amounts = _UNIT.findall(text)
+    if any(Decimal(number) >= 1 << 63 for number, _ in amounts):  # `int` would raise for thousands of digits.
+        return False
+    units = [unit.lower() for _, unit in amounts]
     return any(unit in names or unit.startswith(names[-1]) for unit in units for names in _UNITS)
 
 
@@ -88,11 +91,17 @@ def _byte(text: str) -> bool:
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     # Unlike Python, the API server accepts leading zeros and rejects an IPv6 zone.
-    plain = re.sub(r"(?<![0-9A-Fa-f])0+(?=[0-9]+(\.|$))", "", text) if "." in text else text
+    plain = re.sub(r"(?<![0-9A-Fa-f])0+(?=[0-9A-Fa-f])", "", text)
     try:
         return None if "%" in text else ipaddress.ip_address(plain)
     except ValueError:
         return None
+
+
+def _ipv6(text: str) -> bool:
+    """Accept an IPv6 address. Unlike in the formats `ipv4` and `cidr`, a group has at most four digits."""
+    has_long_group = any(len(group) > 4 and "." not in group for group in text.split(":"))
+    return ":" in text and not has_long_group and _address(text) is not None
 
 
 def _cidr(text: str) -> bool:
@@ -116,16 +125,39 @@ def _uuid(version: str = "") -> Callable[[str], bool]:
     return lambda text: pattern.fullmatch(text) is not None
 
 
+_SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:")
+_BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_USER = re.compile(r"[-A-Za-z0-9._:~!$&'()*+,;=%@]*")
+_NOT_IN_HOST = re.compile(r"[ #\\^`{|}]")
+_ESCAPED_ASCII = re.compile(r"%(?!25)[0-7]")
+
+
 def _uri(text: str) -> bool:
-    """Accept an absolute URI or an absolute path, like Go's `url.ParseRequestURI`."""
-    if re.search(r"[\x00-\x20\x7f]", text) or re.search(r"%(?![0-9A-Fa-f]{2})", text):
+    """Accept an absolute URI or an absolute path, like Go's `url.ParseRequestURI`, which does not check the query."""
+    if re.search(r"[\x00-\x1f\x7f]", text):
         return False
-    try:
-        parts = urlsplit(text)
-        parts.port  # noqa: B018 - raises if the port is not a number
-    except ValueError:
+    has_scheme = _SCHEME.match(text) is not None
+    rest = (text.partition(":")[2] if has_scheme else text).partition("?")[0]
+    if not rest.startswith("/"):
+        return has_scheme or text == "*"  # Nothing is checked in an opaque URI, such as `mailto:a`.
+    if not (has_scheme and rest.startswith("//")):
+        return not _BAD_ESCAPE.search(rest)
+    authority, _, path = rest[2:].partition("/")
+    user, _, host = authority.rpartition("@")
+    if _BAD_ESCAPE.search(user) or _BAD_ESCAPE.search(path):
         return False
-    return text.startswith("/") or bool(parts.scheme)
+    return _USER.fullmatch(user) is not None and _host(host)
+
+
+def _host(text: str) -> bool:
+    """Accept a host with an optional port."""
+    if "[" in text and re.search(r"\](:[0-9]*)?\Z", text):
+        return True  # The rules for an address in brackets depend on the Go version of the server.
+    if text.startswith("[") or _NOT_IN_HOST.search(text) or _BAD_ESCAPE.search(text):
+        return False
+    # Only the last colon starts a port, so a list of hosts such as `db-0:27017,db-1:27017` is valid.
+    port = text.rpartition(":")[2] if ":" in text else ""
+    return re.fullmatch(r"[0-9]*", port) is not None and not _ESCAPED_ASCII.search(text)
 
 
 _STRINGS: Mapping[str, Callable[[str], bool]] = {
@@ -135,7 +167,7 @@ _STRINGS: Mapping[str, Callable[[str], bool]] = {
     "datetime": _date_time,
     "duration": _duration,
     "ipv4": lambda text: "." in text and _address(text) is not None,
-    "ipv6": lambda text: ":" in text and _address(text) is not None,
+    "ipv6": _ipv6,
     "mac": lambda text: _MAC.fullmatch(text) is not None,
     "uri": _uri,
     "uuid": _uuid(),

@@ -71,10 +71,11 @@ def _repeat(least: int, most: int, body: Step) -> Step:
     def run(text: str, places: set[int]) -> set[int]:
         for _ in range(least):
             places = body(text, places)
-        reached, times = places, least
+        reached, times = set(places), least
         while places and times < most:
             places = body(text, places) - reached
-            reached, times = reached | places, times + 1
+            reached |= places  # A copy of the set for each repetition would take quadratic time.
+            times += 1
         return reached
 
     return run

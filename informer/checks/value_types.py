@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache, partial
 from typing import Literal, TypeAlias
 
 from informer.checks import formats
@@ -56,7 +56,7 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
     if name in RANGES:
         limits = RANGES[name]
         expected = "an integer" if name == "integer" else f"an integer from {limits.start} to {limits.stop - 1}"
-        rule, json_type = partial(_integer_rule, name), "integer"
+        rule, json_type = _rule_for(_integer_rule, name), "integer"
     elif name == "base64":
         rule, expected, json_type = _base64_rule, "a string in base64", "string"
     elif name == "enum":
@@ -74,9 +74,15 @@ def of_type(path: str, name: TypeName, *, nullable: bool = True, allow: Iterable
         plain = next((one for one in _PLAIN if one == name), None)
         if plain is None:
             raise ValueError(f"{name!r} is not a known type; use one of {', '.join([*_PLAIN, *RANGES])}, base64, enum")
-        rule, json_type = partial(_plain_rule, _PLAIN[plain]), plain
+        rule, json_type = _rule_for(_plain_rule, _PLAIN[plain]), plain
         expected = "true or false" if plain == "boolean" else _PLAIN[plain]
     return FieldCheck(path, rule, expected, nullable, expected_types=(json_type,)).allowing(words)
+
+
+@cache
+def _rule_for(rule: Callable[[str, bytes], str | None], type_name: str) -> ValueValidator:
+    """Bind a rule to a type. Partials compare by identity, so the cache is what makes two such checks equal."""
+    return partial(rule, type_name)
 
 
 def _plain_rule(wanted: str, raw: bytes) -> str | None:

@@ -48,3 +48,9 @@ def test_what_is_left_to_python(pattern: str) -> None:
     assert found(re.compile(pattern, re.ASCII), "aaaaaaaaaaaaaaab") is (
         re.search(pattern, "aaaaaaaaaaaaaaab") is not None
     )
+
+
+@pytest.mark.long
+def test_a_repeated_group_handles_a_long_value() -> None:
+    """When a group repeats half a million times, it should finish, which takes many minutes in quadratic time."""
+    assert found(re.compile(r"^(.|\n)*\Z", re.ASCII), "line\n" * 100_000)
