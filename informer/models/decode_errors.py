@@ -26,6 +26,7 @@ Decode: TypeAlias = Callable[[bytes], object]
 _OUR_PACKAGE = __name__.partition(".")[0]
 _MAX_BUG_CHARACTERS = 250  # leaves room for the file and line within the length limit of a problem's reason
 _MISSING = "required and missing"
+_ONLY_A_PART = "the path is relative to the part of the object that the decode function validates"
 
 # The JSON type for a type's name, as it appears in a message of msgspec or at the start of a pydantic error's `type`.
 _JSON_TYPES: Mapping[str, JsonType] = {
@@ -47,12 +48,14 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
         error: The exception that the decoder raised.
         raw: The JSON of the object.
         decode: The decoder. msgspec does not name the key of an invalid map value, so the decoder is called again with
-            shortened maps to find it.
+            shortened maps to find it. It is also called again to tell whether it decodes only a part of the object.
     """
     if isinstance(error, RecursionError):
         return [Problem((), "", "nested too deeply to be decoded")]
     try:
         found = _from_pydantic(error, raw) or _from_cattrs(error, raw, ()) or _from_msgspec(error, raw, decode)
+        if decode and _paths_start_below_root(found, error, raw, decode):
+            found = [evolve(problem, no_command=_ONLY_A_PART) for problem in found]
     except Exception:  # noqa: BLE001 - the exception only looked like a decoder's
         found = []
     if found:
@@ -60,6 +63,21 @@ def problems_of(error: Exception, raw: bytes, decode: Decode | None = None) -> l
     if _is_from_msgspec(error):
         return [Problem((), "", describe(error))]  # it rejects the object as a whole, which is not a bug
     return [Problem((), "", describe_bug(error))]
+
+
+def _paths_start_below_root(problems: Iterable[Problem], error: Exception, raw: bytes, decode: Decode) -> bool:
+    """Return whether the error stays the same if the top-level field that it seems to name is added or removed."""
+    if isinstance(error, BaseExceptionGroup):
+        return False  # its message only counts the errors, so it cannot be compared
+    key = next((problem.path[0] for problem in problems if problem.path), None)
+    if not isinstance(key, str):
+        return False
+    top_level = {name: msgspec.Raw(value) for name, value in fields.object_members(raw).items()}
+    if key in top_level:
+        del top_level[key]
+    else:
+        top_level[key] = msgspec.Raw(b"true")
+    return _fails_alike(decode, error, msgspec.json.encode(top_level))
 
 
 def describe(error: BaseException) -> str:

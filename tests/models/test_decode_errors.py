@@ -233,3 +233,21 @@ def test_decoder_error_about_another_document():
     (problem,) = problems_of(caught.value, b'{"spec": {}}', None)
     assert problem.path == ()
     assert "Expected `int`, got `str` - at `$.size`" in problem.reason
+
+
+@pytest.mark.parametrize("library", ["msgspec", "pydantic"])
+@pytest.mark.parametrize("only_spec", [True, False])
+@pytest.mark.parametrize("content", [{}, {"domain": 1}], ids=str)
+def test_no_fix_command_for_a_path_inside_a_part(library, only_spec, content):
+    """When a decoder validates only the spec, it should get no command that would patch the root of the object."""
+    model = make(library, domain=(str, REQUIRED))
+
+    def decode(raw):
+        value = json.loads(raw)["spec"] if only_spec else json.loads(raw)
+        return msgspec.convert(value, model) if library == "msgspec" else model.model_validate(value)
+
+    raw = json.dumps({"spec": content, **content}).encode()
+    with pytest.raises((ValueError, msgspec.ValidationError)) as caught:
+        decode(raw)
+    (problem,) = problems_of(caught.value, raw, decode)
+    assert (problem.path, bool(problem.no_command)) == (("domain",), only_spec)

@@ -2,10 +2,12 @@
 
 import json
 from datetime import datetime, timedelta, timezone
+from pathlib import PurePosixPath
 from typing import Annotated, Any
 
 import pytest
 
+from informer import Metadata
 from tests.controller.operating import WEBSITES, once
 from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, make
@@ -117,3 +119,19 @@ async def test_a_dict_in_place_of_an_equal_instance(server):
     assert (
         await written_back(server, spec, stored, lambda spec: setattr(spec, "part", spec.part.model_dump())) == stored
     )
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Metadata, {"name": "a", "annotations": {"banner": "**********"}}),
+        (PurePosixPath, "/**********"),
+        (pydantic.AnyUrl, "https://example.test/**********"),
+    ],
+)
+async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
+    """When a value that is not a secret has ten asterisks, it should be written, and so should a secret beside it."""
+    stored = {"value": value, "password": "secret"}
+    spec = make("pydantic", value=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))(**stored)
+    site = await reconciled(server, make("attrs", spec=(dict, REQUIRED)), {}, written_spec(spec))
+    assert site["spec"] == stored

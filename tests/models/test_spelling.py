@@ -345,3 +345,13 @@ async def test_null_in_the_object_that_spells_a_key(server, hint, default):
     )
     assert found["spec"]["extras"] is None
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"MaxReplicas": "2"}
+
+
+@derived_keys
+def test_a_missing_field_has_the_spelling_of_other_objects(library):
+    """When a required field is missing, it should be reported under the key that other objects use."""
+    reader = Reader(make(library, base_url=(str, REQUIRED)), THINGS)
+    reader.read(thing({"baseURL": "a"}))
+    with pytest.raises(UnfitError) as caught:
+        reader.read(thing({}))
+    assert [problem.path for problem in caught.value.problems] == [("baseURL",)]
