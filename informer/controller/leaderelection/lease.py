@@ -115,6 +115,8 @@ class Lease:
             return current
         if record != self._seen[0]:
             self._seen = (record, now)
+            # Our earlier writes have been overwritten or will get a conflict, so `close` has nothing to release.
+            self._written.clear()
         return current if now >= self._seen[1] + (record.get("leaseDurationSeconds") or 0) else None
 
     def abandon(self) -> None:
