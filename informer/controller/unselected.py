@@ -17,7 +17,7 @@ from attrs import Factory, define, field
 
 from informer.cache.backoff import Limiter
 from informer.cache.reflector import Reflector
-from informer.controller.writes.events import EventRecorder
+from informer.controller.writes.events import UNSELECTED, EventRecorder
 from informer.core.changes import Removed
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -117,7 +117,7 @@ class Unselected:
             " To finalize such objects, pass unselected=True to finalizer()"
         )
         _log.warning("controller %s: %s", self.controller, text, extra={"controller": self.controller, "key": obj.key})
-        events.record(self.informer.resource, obj, "Unselected", text, warning=True)
+        events.record(self.informer.resource, obj, UNSELECTED, text, warning=True)
 
     async def run(self) -> None:
         """Run a `_Tracker` for each synced scope if unselected objects are to be finalized. This runs until it is

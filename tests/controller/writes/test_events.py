@@ -10,7 +10,7 @@ import pytest
 from informer import checks
 from informer.controller.writes.events import EventRecorder, report_unreadable
 from informer.testing import faults, match
-from tests.controller.operating import EVENTS, WEBSITES, website
+from tests.controller.operating import EVENTS, WEBSITES, operating, website
 from tests.controller.writes.stepping import BROKEN, stepping, warnings
 from tests.models.reading import REQUIRED, make
 
@@ -140,3 +140,18 @@ async def test_a_fix_command_that_is_too_long(server):
     server.create(WEBSITES, website("b" * 250, **spec))
     entry = await quarantined(server, checks=[checks.duration(f"spec.{field}") for field in spec])
     assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
+
+
+@pytest.mark.parametrize("warning", [False, True])
+async def test_routine_events_do_not_suppress_the_unreadable_warning(server, warning):
+    """When an object has used up its rate limit and then becomes invalid, it should still get the warning."""
+
+    async def reconcile(_site, context):
+        for _ in range(30):
+            context.event("Checked", "as usual", warning=warning)
+
+    async with operating(server, reconcile, checks=[checks.duration("spec.ttl")]):
+        await asyncio.sleep(1)
+        server.patch(WEBSITES, "a", {"spec": {"ttl": "soon"}}, namespace="shop")
+        await asyncio.sleep(15)
+    assert {one["reason"]: one["count"] for one in server.objects(EVENTS)} == {"Checked": 25, "Unreadable": 1}
