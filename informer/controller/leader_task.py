@@ -26,6 +26,7 @@ class LeaderTask:
         self._function = function
         self._attempt: asyncio.Task[Exception | None] | None = None
         self._called_at = 0.0
+        self._has_logged_traceback = False  # for one of the current consecutive failures
         self._closing = asyncio.Event()
 
     @property
@@ -80,6 +81,11 @@ class LeaderTask:
     def _log_failure(self, error: Exception, follows: str, *, first: bool) -> None:
         if isinstance(error, NotLeaderError):
             return  # `Manager.run` reports the lost leadership once, for all tasks.
+        if first:
+            self._has_logged_traceback = False
+        explained = isinstance(error, RetryError | ApiError | NotAsyncError)
+        with_traceback = not explained and not self._has_logged_traceback
+        self._has_logged_traceback |= with_traceback
         _log.log(
             logging.INFO if isinstance(error, RetryError) else logging.ERROR,
             "task %s failed: %s: %s (%s)",
@@ -87,5 +93,5 @@ class LeaderTask:
             type(error).__name__,
             error,
             follows,
-            exc_info=error if first and not isinstance(error, RetryError | ApiError | NotAsyncError) else None,
+            exc_info=error if with_traceback else None,
         )

@@ -67,10 +67,12 @@ class Reporter:
     ) -> None:
         if isinstance(error, NotLeaderError):
             return  # `Manager.run` reports the lost leadership once, for all reconciles.
-        sensitive, first = self.sensitive, item.failures == 0
+        sensitive = self.sensitive
         first_race = is_race(error) and writes.history.races == 1
         expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
         explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
+        with_traceback = not explained and not writes.history.has_logged_traceback
+        writes.history.has_logged_traceback |= with_traceback
         level = logging.INFO if expected else logging.ERROR
         if writes.finalizing and is_namespace_terminating(error):
             level = logging.WARNING  # This finalizer cannot succeed, so it blocks the namespace's deletion.
@@ -90,7 +92,7 @@ class Reporter:
             item.key,
             type(error).__name__ if sensitive and not isinstance(error, InformerError) else text,
             follows,
-            exc_info=error_for_log(error, sensitive=sensitive) if first and not explained else None,
+            exc_info=error_for_log(error, sensitive=sensitive) if with_traceback else None,
             extra={"controller": self.name, "key": item.key, "failures": item.failures + 1},
         )
 

@@ -110,6 +110,7 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
         priority: The priority with which the key will next be processed.
         failures: The number of consecutive failures.
         retry_at: The time of the retry after the last failure. A change may cause the key to be processed earlier.
+        is_retry_requested: Whether `retry_at` comes from the delay of a `RetryError`, and not from the backoff.
         item: The item that a worker holds while it processes the key.
         ticket: The entry's ID in `_Delayed`, or 0 if it is not delayed.
     """
@@ -119,6 +120,7 @@ class _Entry(msgspec.Struct, Generic[K], gc=False, eq=False):
     priority: int = 0
     failures: int = 0
     retry_at: float | None = None
+    is_retry_requested: bool = False
     item: WorkItem[K] | None = None
     ticket: int = 0
 
@@ -235,14 +237,7 @@ class WorkQueue(Generic[K]):
         """
         entry, now = self._held(item), self._now()
         if isinstance(result, BaseException):
-            # A failure before the scheduled retry, after a change triggered the key early, does not increase the
-            # backoff. Otherwise a frequently changing key would quickly reach the maximum delay.
-            if entry.retry_at is None:
-                entry.failures += 1
-                entry.retry_at = now + self._backoff.delay(entry.failures)
-            if (delay := retry_delay(result)) is not None:
-                entry.retry_at = now + max(delay, self._backoff.initial)
-            entry.request(entry.retry_at, item.priority)
+            entry.request(self._record_failure(entry, result, now), item.priority)
         elif result is None or isinstance(result, Requeue):
             entry.failures, entry.retry_at = 0, None
             if result is not None and result.delay is not None:
@@ -266,6 +261,21 @@ class WorkQueue(Generic[K]):
         entry = self._held(item)
         self.add(item.key, after=seconds, priority=item.priority)
         self._release(entry, self._now())
+
+    def _record_failure(self, entry: _Entry[K], error: BaseException, now: float) -> float:
+        """Record a failure of a key, and return the time of its retry."""
+        # A failure before the scheduled retry, after a change triggered the key early, does not increase the
+        # backoff. Otherwise a frequently changing key would quickly reach the maximum delay.
+        if entry.retry_at is None:
+            entry.failures += 1
+            entry.retry_at = now + self._backoff.delay(entry.failures)
+        elif entry.is_retry_requested:  # That delay, which may be hours, was meant for the previous error.
+            entry.retry_at = min(entry.retry_at, now + self._backoff.delay(entry.failures))
+        delay = retry_delay(error)
+        entry.is_retry_requested = delay is not None
+        if delay is not None:
+            entry.retry_at = now + max(delay, self._backoff.initial)
+        return entry.retry_at
 
     def _held(self, item: WorkItem[K]) -> _Entry[K]:
         entry = self._entries.get(item.key)

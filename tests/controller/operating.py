@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from informer import InformerOptions, KubeObject, Resource, Shard
 from informer.controller import Context, Controller, Manager, TerminalError
-from informer.testing import FakeApiServer
+from informer.testing import FakeApiServer, match
 
 WEBSITES = Resource("example.test", "v1", "websites", kind="Website")
 CONFIG_MAPS = Resource("", "v1", "configmaps", kind="ConfigMap")
@@ -114,3 +114,17 @@ def reference(owner: Any, **more: Any) -> dict[str, Any]:
 
 def owners(obj: Any) -> list[str]:
     return [one["name"] for one in obj["metadata"].get("ownerReferences", ())]
+
+
+def lag_watches(server: FakeApiServer, resource: Resource, seconds: float) -> None:
+    """Delay each event of a resource's watches."""
+
+    async def delay(data: bytes, send: Any) -> None:
+        await asyncio.sleep(seconds)
+        await send(data)
+
+    async def fault(exchange: Any, proceed: Any) -> None:
+        exchange.filters.append(delay)
+        await proceed()
+
+    server.faults.add(match("watch", resource), fault, times=None)

@@ -45,6 +45,7 @@ class Write:
         uid: The uid of the object.
         version: The resourceVersion in the response.
         object: The object in the response. None for a deletion.
+        is_noop: The write changed nothing, so `version` comes from an earlier write, perhaps by another client.
     """
 
     resource: Resource
@@ -52,6 +53,7 @@ class Write:
     uid: str
     version: str
     object: KubeObject | None
+    is_noop: bool = False
 
     @property
     def removed(self) -> bool:
@@ -66,6 +68,8 @@ class Write:
     @property
     def states(self) -> set[tuple[str, str]]:
         """The uid and version of each watch event that this write causes. A DELETED event has an empty version."""
+        if self.is_noop:
+            return set()
         states = {(self.uid, self.version)}
         if self.object is None:
             states.add((self.uid, ""))

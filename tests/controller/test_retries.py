@@ -1,0 +1,130 @@
+"""When a failed reconcile runs again, and what it inherits from earlier failures."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from unittest.mock import AsyncMock
+
+import pytest
+
+from informer.controller import RetryError, TerminalError
+from informer.testing import match
+from tests.controller.managing import managing
+from tests.controller.operating import WEBSITES, lag_watches, operating, website
+
+
+@pytest.fixture(autouse=True)
+def site(server):
+    return server.create(WEBSITES, website(size=1))
+
+
+def resize(server, size):
+    server.patch(WEBSITES, "a", {"spec": {"size": size}}, namespace="shop")
+
+
+@pytest.mark.parametrize("lag", [0, 2])
+@pytest.mark.parametrize("verb", ["patch", "patch_status"])
+async def test_edit_returned_by_a_noop_write_is_reconciled(server, verb, lag):
+    """When a no-op write returns the version of a user's edit and the reconcile fails, it should reconcile that edit."""
+    sizes = []
+
+    async def prune(exchange, proceed):
+        stored = server.get(WEBSITES, "a", namespace="shop")
+        precondition = json.loads(exchange.request.body)["metadata"].get("resourceVersion")
+        if precondition in {None, stored["metadata"]["resourceVersion"]}:
+            await exchange.answer_json(200, json.dumps(stored).encode())
+        else:
+            await proceed()  # a conflict
+
+    async def reconcile(site, context):
+        sizes.append(site["spec"]["size"])
+        if len(sizes) == 1:
+            resize(server, 2)
+            await asyncio.sleep(1)
+        await getattr(context, verb)({"spec": {"unknown": 1}} if verb == "patch" else {"unknown": 1})
+        raise TerminalError("invalid")
+
+    lag_watches(server, WEBSITES, lag)
+    server.faults.add(match("patch", WEBSITES), prune, times=None)
+    async with operating(server, reconcile):
+        await asyncio.sleep(30)
+    assert sizes == [1, 2]
+
+
+async def test_own_edit_does_not_shorten_a_requested_delay(server):
+    """When a reconcile changes the spec and raises RetryError with a delay, it should wait for that delay."""
+
+    async def reconcile(site, context):
+        await context.patch({"spec": {"size": site["spec"]["size"] + 1}})
+        raise RetryError(delay=60)
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(30)
+    assert server.objects(WEBSITES)[0]["spec"]["size"] == 2
+
+
+@pytest.mark.parametrize("error", [ConnectionError(), RetryError()], ids=repr)
+async def test_requested_delay_does_not_apply_to_the_next_error(server, error):
+    """When an edit interrupts a long delay and that reconcile fails, it should be retried with the ordinary backoff."""
+    reconcile = AsyncMock(side_effect=[RetryError(delay=3600), error, None])
+    async with operating(server, reconcile):
+        await asyncio.sleep(10)
+        resize(server, 2)
+        await asyncio.sleep(1)
+    assert reconcile.call_count == 3
+
+
+@pytest.mark.parametrize("event", ["recreated", "terminating"])
+async def test_failure_count_restarts(server, event):
+    """When a failing object is recreated or its deletion begins, it should start with the shortest backoff."""
+    failures = []
+
+    async def fail(_site, context):
+        failures.append(context.failures)
+        if context.failures == 8:
+            server.delete(WEBSITES, "a", namespace="shop")
+            if event == "recreated":
+                server.create(WEBSITES, website())
+            await asyncio.sleep(1)
+        raise RetryError
+
+    def setup(_manager, controller):
+        if event == "terminating":
+            controller.finalizer("example.test/dns", fail)
+
+    async with operating(server, fail, setup):
+        await asyncio.sleep(70)
+    assert failures[8:12] == [8, 0, 1, 2]
+
+
+@pytest.mark.parametrize("kind", ["controller", "singleton", "task"])
+async def test_first_unexpected_exception_has_a_traceback(server, caplog, kind):
+    """When unexpected exceptions follow a RetryError, it should log a traceback for the first of them only."""
+    function = AsyncMock(side_effect=[RetryError(), KeyError(), RetryError(), KeyError(), None])
+
+    async def call(*_arguments):
+        await function()
+
+    async with managing(server.api_client()) as manager:
+        if kind == "controller":
+            manager.controller(manager.factory.informer(WEBSITES), call)
+        else:
+            getattr(manager, kind)(call)
+        await asyncio.sleep(10)
+    assert [bool(one.exc_info) for one in caplog.records if "KeyError" in one.message] == [True, False]
+
+
+async def test_traceback_is_logged_again_after_a_success(server, caplog):
+    """When a reconcile fails again after a success, it should log another traceback."""
+
+    async def reconcile(site, context):
+        await context.patch_status({"size": site["spec"]["size"]})
+        if not context.failures:
+            raise KeyError
+
+    async with operating(server, reconcile):
+        await asyncio.sleep(5)
+        resize(server, 2)
+        await asyncio.sleep(5)
+    assert [bool(one.exc_info) for one in caplog.records if "KeyError" in one.message] == [True, True]
