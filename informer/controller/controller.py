@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias, TypeVar
 from eviction import Requeue
 from informer.controller._metrics import ControllerMetrics
 from informer.controller.context import Context
+from informer.controller.finalizers import remove_finalizer
 from informer.controller.names import name_set
 from informer.controller.runner import Runner, Work, checked_result
 from informer.controller.triggers import needs_model, require_all_objects, require_whole_objects
@@ -23,14 +24,12 @@ from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, Reco
 from informer.controller.writes.send.writer import Writer
 from informer.core.changes import Removed
 from informer.core.errors import (
-    ApiError,
     InformerError,
     NotFollowedError,
     NotFoundError,
     NotSyncedError,
     QuarantinedError,
     error_for_log,
-    is_gone,
 )
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject, make_key
@@ -102,7 +101,14 @@ class Controller(Runner, Generic[M]):
         # Deleted objects, by key, that have not yet been passed to `on_deleted`.
         self._deleted: dict[str, list[Any]] = {}
         self._reported_wrong_scope = False
-        self._triggers.listen(informer, self._own_key, changed, reads_withheld=True, on_removed=self._on_removed)
+        self._triggers.listen(
+            informer,
+            self._own_key,
+            changed,
+            reads_withheld=True,
+            on_removed=self._on_removed,
+            always_counts=self._has_lost_finalizer,
+        )
 
     # ------------------------------------------------------------------ public API
 
@@ -312,12 +318,7 @@ class Controller(Runner, Generic[M]):
             result = await checked_result(call, self._finalize)
             if result is None or result == Requeue.DONE:
                 await set_deferred_owners(writes, finalized=True)
-                try:
-                    await context.set_finalizer(self._finalizer, present=False, formerly=self._formerly)
-                except ApiError as error:
-                    # If the object is already gone, the cache was stale and nothing is left to do.
-                    if not is_gone(error):
-                        raise
+                await remove_finalizer(context, writes, self._finalizer, self._formerly)
                 self._unselected.on_finalized(obj)
             return result
         if isinstance(obj, QuarantinedObject):
@@ -400,6 +401,14 @@ class Controller(Runner, Generic[M]):
             if found is not None and found.uid == owner.uid:
                 keys.append(found.key)
         return keys
+
+    def _has_lost_finalizer(self, old: object, new: object) -> bool:
+        """Return whether an update has removed our finalizer before the deletion, as `kubectl replace` does."""
+        if not self._finalizer or not isinstance(old, KubeObject) or not isinstance(new, KubeObject):
+            return False
+        if new.metadata.deletion_timestamp is not None:
+            return False
+        return self._finalizer in old.metadata.finalizers and self._finalizer not in new.metadata.finalizers
 
     def _on_removed(self, change: Removed[Any]) -> None:
         if self.started:

@@ -11,8 +11,9 @@ from typing import Any, Protocol, TypeVar, get_type_hints
 from attrs import define, field
 
 from informer.cache.handlers import Registration
+from informer.controller.cache_wait import is_terminating
 from informer.controller.gate import HeldKeys
-from informer.controller.run import Run, is_terminating
+from informer.controller.run import Run
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import (
     ErrorLog,
@@ -61,13 +62,14 @@ class Triggers:
         *,
         reads_withheld: bool = False,
         on_removed: Callable[[Removed[Any]], None] | None = None,
+        always_counts: Callable[[Any, Any], bool] = lambda _old, _new: False,
     ) -> None:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
         `keys` receives the object as the cache stores it. For a quarantined object, it receives the
         `QuarantinedObject` if `reads_withheld` is true, and otherwise the last valid state, if any. `changed`
         receives the model's instance if there is a model. `on_removed` is called for each object that leaves the
-        cache.
+        cache. `changed` cannot suppress an update for whose old and new object `always_counts` is true.
         """
         errors = ErrorLog(_log, informer.resource.sensitive)
 
@@ -76,7 +78,7 @@ class Triggers:
             errors.error(error, f"controller %s: {what}", self.name, shown, extra={"controller": self.name})
 
         def is_unchanged(old: T, new: T) -> bool:
-            if changed is None or is_terminating(old) != is_terminating(new):
+            if changed is None or is_terminating(old) != is_terminating(new) or always_counts(old, new):
                 return False
             try:
                 return bool(changed(instance_of(old)) == changed(instance_of(new)))

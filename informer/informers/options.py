@@ -47,7 +47,8 @@ class InformerOptions:
         max_bad: A list with more invalid objects than this fails, and the cache stays as it was. None means no
             limit. This applies to a factory's informers; for your own `Quarantine`, use its `max_entries`.
         on_unhealthy: Called on the event loop with the `Health` when the server has not confirmed the cache for
-            `unhealthy_after` seconds. It is called once per such outage, and may be a coroutine function.
+            `unhealthy_after` seconds. It is called once per such outage, and may be a coroutine function. An informer
+            with a list of namespaces calls it once for each affected namespace.
         unhealthy_after: The number of seconds without confirmation after which `on_unhealthy` is called.
         name: Distinguishes informers of the same resource in metrics, log lines, errors and probes. A factory
             appends the selection, such as `ns=shop labels=app=web`.

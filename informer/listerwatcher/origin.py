@@ -7,16 +7,19 @@ from attrs import frozen
 
 @frozen
 class Origin:
-    """The server and namespace that a source reads from.
+    """The server that a source reads from, and the objects that it requests.
 
     Attributes:
         server: The API server's address, or an empty string if it is unknown.
         namespace: The single namespace that the source lists. It is empty if the source lists all namespaces, or if
             that is unknown.
+        field_selector: The source's field selector. It is empty if there is none, or if the source may have other
+            filters that its `selects` method does not report.
     """
 
     server: str = ""
     namespace: str = ""
+    field_selector: str = ""
 
 
 def origin_of(source: object) -> Origin:

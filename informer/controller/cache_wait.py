@@ -1,0 +1,86 @@
+"""Decides which of a reconcile's writes an informer will receive, and waits until its cache has them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from informer.cache.store import Cache
+from informer.controller.writes.managed_fields import is_partial
+from informer.controller.writes.send.results import Write
+from informer.controller.writes.send.writer import scope_of
+from informer.core.errors import InformerError
+from informer.core.objects import KubeObject
+from informer.core.selectors import compile_field_selector, field_terms
+from informer.core.versions import is_decimal, is_older
+from informer.informers import waiting
+from informer.informers.shared_informer import SharedInformer
+from informer.listerwatcher.origin import Origin, origin_of
+
+_COMPUTED_FIELDS = {"name", "reportingComponent", "source", "status.podIPs", "status.successful"}
+"""Selectable fields of Namespaces, Events, Pods and Jobs for which the server does not use the value at that path."""
+
+
+def is_terminating(obj: object) -> bool:
+    """Return whether a value is a `KubeObject` that has a deletionTimestamp."""
+    return isinstance(obj, KubeObject) and obj.metadata.deletion_timestamp is not None
+
+
+async def wait_until_seen(informer: SharedInformer[Any], writes: Sequence[Write]) -> None:
+    """Wait until an informer's cache has seen the writes. Writes to objects that it does not watch are ignored."""
+    resource = informer.resource
+    for write in reversed(writes):  # once the last write has arrived, the earlier ones usually need no wait
+        if (write.resource.group, write.resource.plural) != (resource.group, resource.plural):
+            continue
+        scope = scope_of(informer, write.key.rpartition("/")[0])
+        if scope is None or (not scope.cache.synced and scope.last_error is not None):
+            continue  # there is no readable cache, so no reconcile can read a stale state from it
+        with suppress(ValueError, InformerError):  # the informer has stopped watching this namespace
+            if write.object is None or write.removed:
+                await waiting.for_object(scope, write.key, partial(_is_deleted, scope.cache, write), None)
+            elif is_decimal(write.version):  # other resourceVersions cannot be compared
+                has_it = partial(_has_version, scope.cache, int(write.version))
+                if has_it():
+                    continue
+                # Also wait if the key is cached but the response does not match the selector. The response may be a
+                # Scale, which has no labels, or the write may have moved the object out of the selector.
+                if write.key in scope.cache.state.items or _selects(informer, origin_of(scope.source), write):
+                    await scope.cache.wait(has_it)
+
+
+def _selects(informer: SharedInformer[Any], origin: Origin, write: Write) -> bool:
+    """Return whether an informer selects a written object. False if in doubt, because the object may never arrive."""
+    obj = write.object
+    assert obj is not None
+    selects = informer.selects(obj)
+    if selects is not None:
+        return selects
+    if not origin.field_selector or obj.get("kind") == "Scale":
+        return False
+    paths = {re.split(r"[!=]", term)[0] for term in field_terms(origin.field_selector)}
+    if paths & _COMPUTED_FIELDS:
+        return False
+    shows_all_fields = write.resource.version == informer.resource.version and not is_partial(obj)
+    if not shows_all_fields and paths - {"metadata.name", "metadata.namespace"}:
+        return False
+    return compile_field_selector(origin.field_selector)(obj.to_dict())
+
+
+def _has_version(cache: Cache[Any], version: int) -> bool:
+    return cache.ended or cache.reached(version)
+
+
+def _is_deleted(cache: Cache[Any], write: Write, obj: object) -> bool:
+    """Return whether a cached value reflects a deletion. After a DELETE, a terminating object is enough."""
+    item = cache.state.items.get(write.key)
+    if item is None or item.uid != write.uid:
+        return True
+    if write.removed:
+        return False
+    if isinstance(obj, KubeObject):
+        return is_terminating(obj)
+    # The result of `decode` does not show a deletionTimestamp. If the response had no version, the object is gone.
+    return bool(write.version) and not is_older(item.resource_version, write.version)

@@ -1,0 +1,66 @@
+"""A controller's finalizer on an object that other clients write too."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests.controller.managing import Calls, managing
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, website
+
+NAME = "example.test/dns"
+
+
+async def test_stripped_finalizer_is_restored_despite_changed(server):
+    """When an update that `changed` ignores removes the finalizer, it should be restored, so that the cleanup runs."""
+    server.create(WEBSITES, website())
+    clean_up = AsyncMock(return_value=None)
+    async with operating(
+        server, Calls(), lambda _, controller: controller.finalizer(NAME, clean_up), changed=lambda site: site["spec"]
+    ):
+        await asyncio.sleep(1)
+        server.patch(WEBSITES, "a", {"metadata": {"finalizers": None}}, namespace="shop")
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(1)
+    assert (clean_up.call_count, len(server.objects(WEBSITES))) == (1, 0)
+
+
+@pytest.mark.parametrize("metadata_only", [False, True])
+@pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
+async def test_finalizer_is_removed_from_a_busy_object(server, resource, metadata_only):
+    """When another client writes during every cleanup, it should remove only our finalizer, after the second cleanup."""
+    server.create(resource, config_map(namespace="shop", finalizers=[NAME, "example.test/other"]))
+    server.delete(resource, "c", namespace="shop")
+    cleanups = []
+
+    async def clean_up(obj, _context):
+        cleanups.append(obj)
+        server.patch(resource, "c", {"metadata": {"labels": {"beat": str(len(cleanups))}}}, namespace="shop")
+        await asyncio.sleep(1)
+
+    async with managing(server.api_client()) as manager:
+        informer = manager.factory.informer(resource, metadata_only=metadata_only)
+        manager.controller(informer, Calls()).finalizer(NAME, clean_up)
+        await asyncio.sleep(10)
+    assert (len(cleanups), server.objects(resource)[0]["metadata"]["finalizers"]) == (2, ["example.test/other"])
+
+
+async def test_cleanup_sees_the_last_spec(server):
+    """When the spec changes during several cleanups, and the status during all, it should clean up the last spec."""
+    server.create(WEBSITES, website(size=0))
+    sizes = []
+
+    async def clean_up(site, _context):
+        sizes.append(site["spec"]["size"])
+        edit = {"spec": {"size": min(len(sizes), 3)}, "status": {"beat": len(sizes)}}
+        server.patch(WEBSITES, "a", edit, namespace="shop")
+        await asyncio.sleep(1)
+
+    async with operating(server, Calls(), lambda _, controller: controller.finalizer(NAME, clean_up)):
+        await asyncio.sleep(1)
+        server.delete(WEBSITES, "a", namespace="shop")
+        await asyncio.sleep(10)
+    assert (sizes, len(server.objects(WEBSITES))) == ([0, 1, 2, 3], 0)
