@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from eviction import Requeue, drain
+from eviction import Drainer, Requeue, drain
+from informer import InformerFactory
 from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget
 
@@ -106,3 +107,22 @@ async def test_the_nodes_may_not_be_watched(server: Simulation, api: Any) -> Non
     server.later(2.5, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
     await drain(api, "n0")
     assert times_of(server, match("patch", NODES)) == [0, 3]
+
+
+@pytest.mark.parametrize("drainer_first", [False, True])
+async def test_drainer_coexists_with_informers_of_the_same_objects(
+    server: Simulation, api: Any, drainer_first: bool
+) -> None:
+    """When the program watches with a Drainer's selectors, it should get its own informers, which outlive the Drainer."""
+    server.pod(*server.nodes(1), stops_after=None)
+    async with InformerFactory(api) as factory:
+        drainer = Drainer(factory, wake=lambda _: None, nodes=["n0"])
+        if drainer_first:
+            await drainer.step("n0")
+        pods = factory.informer(PODS, field_selector="spec.nodeName=n0")
+        nodes = factory.informer(NODES, field_selector="spec.unschedulable=true")
+        assert (await drainer.step("n0")).evicted == ("default/web-0",)
+        await drainer.close()
+        await factory.wait_for_sync()
+        assert factory.informers == [pods, nodes]
+        assert [pod.name for pod in pods.lister.list()] == ["web-0"]
