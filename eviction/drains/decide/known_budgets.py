@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeAlias
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from eviction.decide.budget import Budget, BudgetKey
 from eviction.decide.pods import PodRef, read
@@ -45,6 +45,10 @@ class KnownBudget(NamedTuple):
         # A selector that could not be parsed matches no pod, and its fields may have any type.
         requirements = [] if budget.matches is None else _requirements(read(raw, "spec", "selector"))
         return cls(budget, _stuck_reason(budget, raw), requirements)
+
+    def as_temporary(self) -> KnownBudget:
+        """Return a copy that counts as blocking only until another pod is ready."""
+        return self._replace(budget=evolve(self.budget, needs_all=False), stuck_reason="")
 
 
 @define(eq=False)

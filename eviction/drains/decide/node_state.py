@@ -250,7 +250,7 @@ class NodeState:
         """Apply a new version of a pod from a list or a watch event."""
         known = self._pods.get(pod.metadata.uid)
         # Once a pod's removal has begun, the drain waits for it by UID, even if a webhook removes the labels that
-        # selected it.
+        # selected it. If a PDB has rejected the eviction, `_classify` decides whether the pod may stay after all.
         removal_has_begun = known is not None and (known.attempts.any_sent or known.state in LEAVING)
         if not removal_has_begun and not self.options.must_leave(pod):
             self._drop(pod.metadata.uid, now)
@@ -308,7 +308,8 @@ class NodeState:
     def _classify(self, known: PodState, now: float) -> None:
         """Update a pod's state from its last observed version.
 
-        The pod is terminating, or the drain's options forbid its eviction (NEEDS_CONSENT), or it can be evicted.
+        The pod is terminating, or the drain's options forbid its eviction (NEEDS_CONSENT), or the drain no longer
+        selects it, or it can be evicted.
         """
         if known.ref.terminating:
             self._classify_terminating(known, now)
@@ -322,7 +323,12 @@ class NodeState:
             known.objection = _RECREATED_OBJECTION
         else:
             known.objection = self.options.objection(known.pod)
-        known.move(Event.OBJECTION if known.objection else Event.NO_OBJECTION, now)
+        if known.objection:
+            known.move(Event.OBJECTION, now)
+        elif self.options.must_leave(known.pod):
+            known.move(Event.NO_OBJECTION, now)
+        else:
+            self._drop(known.ref.uid, now)  # for example, a replica has become the primary that `pod_selector` excludes
 
     def _classify_terminating(self, known: PodState, now: float) -> None:
         has_longer_grace = known.state in PENDING and self.options.shortens_grace(known.pod)

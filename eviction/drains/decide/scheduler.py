@@ -20,7 +20,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from eviction.decide.budget import Budget, BudgetKey, unprotected
 from eviction.decide.pods import read
@@ -37,6 +37,9 @@ from informer.core.timers import EARLY
 
 PodGroups: TypeAlias = dict[BudgetKey | None, list[PodState]]
 """The evictable pods of a node, grouped by the PDB at which they queue. Pods that do not queue are under None."""
+
+_RECREATION_SECONDS: Final = 5.0
+"""The time to allow for a StatefulSet to recreate a deleted pod, and for the PDB's status to count the new pod."""
 
 
 class _Reservation(NamedTuple):
@@ -74,6 +77,7 @@ class EvictionScheduler:
         self._groups: dict[str, PodGroups] = {}  # by node name
         self._reservations: dict[str, _Reservation] = {}  # by node name
         self._timers: dict[BudgetKey, asyncio.TimerHandle] = {}
+        self._stuck_timers: dict[BudgetKey, asyncio.TimerHandle] = {}  # see `_postpone_stuck`
         self._idle_decisions: dict[BudgetKey, Decision] = {}
         self.queues: dict[BudgetKey, BudgetQueue] = {}
 
@@ -248,9 +252,16 @@ class EvictionScheduler:
         key = (raw["metadata"]["namespace"], raw["metadata"]["name"])
         self._idle_decisions.pop(key, None)
         before = self._budgets.remove(key)
+        stuck_timer = self._stuck_timers.pop(key, None)
+        if stuck_timer is not None:
+            stuck_timer.cancel()
         after = None
         if isinstance(change, Added | Updated):
             after = KnownBudget.read(raw, api_version)
+            if stuck_timer is not None and after.budget.needs_all:
+                after = self._postpone_stuck(key, after, until=stuck_timer.when())
+            elif before is not None and _may_await_replacement(change, before.budget, after.budget):
+                after = self._postpone_stuck(key, after, until=self._loop.time() + _RECREATION_SECONDS)
             self._budgets.add(after)
             self._on_status(key, after.budget, read(raw, "status", "disruptedPods") or ())
 
@@ -261,6 +272,19 @@ class EvictionScheduler:
                 self._wake(node)
         else:
             self._dispatch(key)
+
+    def _postpone_stuck(self, key: BudgetKey, stuck: KnownBudget, *, until: float) -> KnownBudget:
+        """Return the state to store for a PDB that counts as stuck only if it still looks stuck at the given time."""
+
+        def confirm() -> None:
+            del self._stuck_timers[key]
+            self._idle_decisions.pop(key, None)
+            self._budgets.remove(key)
+            self._budgets.add(stuck)
+            self._wake_nodes_to_regroup(key, stuck)
+
+        self._stuck_timers[key] = self._loop.call_at(until, confirm)
+        return stuck.as_temporary()
 
     def _on_status(self, key: BudgetKey, budget: Budget, disrupted_pods: Iterable[str]) -> None:
         queue = self.queues.get(key)
@@ -296,6 +320,20 @@ def _queue_key(pod: PodState) -> BudgetKey | None:
         return None  # the pod waits for the webhook, and must not keep other pods from using the PDB meanwhile
     (name,) = pod.budgets
     return pod.ref.namespace, name
+
+
+def _may_await_replacement(change: Change[dict[str, Any]], before: Budget, after: Budget) -> bool:
+    """Return whether a PDB may have begun to look stuck only because an evicted pod has not been recreated yet.
+
+    With an integer `minAvailable`, `expectedPods` counts the pods that exist. A StatefulSet creates a replacement only
+    after the old pod is gone, so in between the PDB seems to require all of its pods.
+    """
+    has_become_stuck = after.needs_all and not before.needs_all
+    if not has_become_stuck or not isinstance(change, Updated):
+        return False
+    if after.healthy != read(change.new, "status", "desiredHealthy"):
+        return False  # evictions that use up a PDB leave exactly the healthy pods that it requires
+    return bool(read(change.old, "status", "expectedPods") != read(change.new, "status", "expectedPods"))
 
 
 def _may_protect_other_pods(change: Change[dict[str, Any]], before: Budget, after: Budget) -> bool:

@@ -442,3 +442,15 @@ async def test_on_every_loop(server: Simulation, api: Any, caplog: pytest.LogCap
     with pytest.raises(ZeroDivisionError):
         await drain(api, nodes, on_progress=lambda _: 1 / 0)
     assert len(server.requests) < 100
+
+
+@pytest.mark.parametrize("response_seconds", [0, 3])
+async def test_deselected_pod_stays_after_a_pdb_rejection(server: Simulation, api: Any, response_seconds: int) -> None:
+    """When a pod stops matching `pod_selector` during or after a rejection by its PDB, it should stay with its volume."""
+    server.budget("db", 0)
+    pod = server.pod(*server.nodes(1), "db", detaches_after=1)
+    server.faults.add(EVICTION, faults.Delay(response_seconds))
+    server.later(2, lambda: server.edit(pod, labels={"app": "db", "role": "primary"}))
+    server.later(5, server.budget, "db", 1)
+    await drain(api, "n0", pod_selector="role!=primary", strict=True)
+    assert (server.evicted, server.refused, server.elapsed) == ([], 1, max(2, response_seconds))

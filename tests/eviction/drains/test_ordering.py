@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from eviction import EvictionThrottle, drain
+from eviction import EvictionThrottle, NodeProgress, drain
 from informer.testing import match
+from informer.testing.eviction import BUDGETS, budget
 
 from .observing import drain_for, evicted_at
 from .simulation import Simulation
-from .test_commands import BROKEN, failure
+from .test_commands import BROKEN, NEVER, failure
 
 CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
@@ -46,3 +47,33 @@ async def test_a_critical_pod_beside_a_long_grace_period(server: Simulation, api
     dns = server.pod("n0", "dns", **CRITICAL)
     await drain(api, "n0")
     assert evicted_at(server, dns) == 650
+
+
+def lose_a_replica(server: Simulation) -> tuple[str, str]:
+    """Return a database pod and a critical pod. A terminating replica disappears from the database's PDB after 1 s."""
+    server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0, healthy=2, expected=3))
+    set_status_at(server, 1, expectedPods=2)
+    return server.pod(*server.nodes(1), "db"), server.pod("n0", "dns", **CRITICAL)
+
+
+def set_status_at(server: Simulation, seconds: float, **status: Any) -> None:
+    server.later(seconds, server.patch, BUDGETS, "db", {"status": status})
+
+
+async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulation, api: Any) -> None:
+    """When a PDB briefly counts one pod too few, it should not be taken for stuck."""
+    db, dns = lose_a_replica(server)
+    set_status_at(server, 2, expectedPods=3)
+    set_status_at(server, 10, currentHealthy=3, disruptionsAllowed=1)
+    heard: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=heard.append)
+    assert (evicted_at(server, db), evicted_at(server, dns), server.refused) == (10, 10.5, 0)
+    assert not any(NEVER in progress.message for progress in heard)
+
+
+async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
+    """When a PDB has lost a pod for good, it should count as stuck after five seconds, despite further updates."""
+    db, dns = lose_a_replica(server)
+    set_status_at(server, 4, currentHealthy=1)
+    assert NEVER in str(await failure(api, "n0", timeout=20))
+    assert (server.asked.count((6, db)), evicted_at(server, dns)) == (1, 6)
