@@ -60,7 +60,6 @@ async def run(manager: Manager, registry: CollectorRegistry = REGISTRY) -> None:
         # Count a timeout once, when the condition changes, and not on every reconcile.
         if reason == "TimedOut" and (before is None or before["reason"] != reason):
             timed_out.inc()
-        logging.getLogger("drainer").info("%s", progress.message)
         return progress.requeue
 
     async with manager:

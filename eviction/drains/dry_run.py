@@ -1,7 +1,7 @@
 """Predict the drain of a node with server-side dry runs, which change nothing.
 
 1. Read the node and its pods, and dry-run the cordon (`_read`).
-2. Dry-run the eviction of each pod that the drain's options permit (`_try_eviction`).
+2. Dry-run the eviction of each pod that the drain's options permit, and retry transient errors (`_check_pod`).
 3. For a pod that a PodDisruptionBudget (PDB) rejects, read the PDB to see whether waiting could help
    (`_would_wait_forever`).
 4. With `strict`, repeat from step 2 for the rejected pods until the deadline, as `kubectl drain --dry-run=server` does.
@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from eviction.decide.backoff import needs_human
+from eviction.decide.backoff import needs_human, requested_wait
 from eviction.decide.deadline import Deadline
-from eviction.decide.refusal import RefusalKind
+from eviction.decide.refusal import UNANSWERED, RefusalKind
 from eviction.drains.decide.known_budgets import KnownBudget
 from eviction.drains.decide.node_state import NodeState
 from eviction.drains.decide.options import DrainOptions
@@ -35,6 +35,8 @@ from informer.core.errors import ApiError, is_gone
 KUBECTL_RETRY_SECONDS: Final = 5.0
 """The interval at which `kubectl drain` retries a rejected eviction."""
 
+_RETRY_DELAYS: Final = (1.0, 2.0)
+"""The seconds before each retry of an eviction that met a server error, an overloaded server or a timeout."""
 _NOW: Final = 0.0
 """The time that is passed to `NodeState`. A dry run reads the node only once, so its clock stands still."""
 
@@ -64,7 +66,7 @@ class DryRun:
         errors = [await self._attempt(partial(self._read, state))]
         rejected = [pod for pod in state.pending() if pod.state is State.WAITING]
         while True:
-            errors += await run_all(self._attempt(partial(self._try_eviction, pod, accepted)) for pod in rejected)
+            errors += await run_all(self._check_pod(pod, accepted) for pod in rejected)
             rejected = [pod for pod in rejected if pod.attempts.refusal is not None]
             progress = report_pods(state, _NOW)
             needs_person = progress.failed or any(errors) or _has_permanent_problem(state, rejected)
@@ -102,6 +104,24 @@ class DryRun:
         if not node.spec.unschedulable:
             await requests.set_cordoned(self._client, state.name, cordoned=True, dry_run=True)
 
+    async def _check_pod(self, pod: PodState, accepted: set[str]) -> ApiError | None:
+        """Call `_try_eviction`, and repeat it a few times while the API server fails to evaluate the eviction."""
+        send = partial(self._try_eviction, pod, accepted)
+        error = await self._attempt(send)
+        for backoff_seconds in _RETRY_DELAYS:
+            refusal = pod.attempts.refusal
+            if refusal is None or refusal.kind not in UNANSWERED:
+                break
+            delay = max(backoff_seconds, requested_wait(refusal) or 0)
+            remaining = self._deadline.remaining()
+            if remaining is not None and remaining <= delay:
+                break
+            if delay > KUBECTL_RETRY_SECONDS:
+                break  # a dry run has to return promptly, and must not retry earlier than the server has asked
+            await asyncio.sleep(delay)
+            error = await self._attempt(send)
+        return error
+
     async def _try_eviction(self, pod: PodState, accepted: set[str]) -> None:
         """Dry-run a pod's eviction. Store a rejection in the pod's state, or else add the pod to `accepted`."""
         refusal = await requests.remove_pod(
@@ -114,12 +134,14 @@ class DryRun:
             accepted.add(pod.ref.key)
 
     async def _would_wait_forever(self, pod: PodState) -> bool:
-        """Return whether a PDB has rejected the pod, and either cannot be read or will never allow a disruption by
-        waiting.
+        """Return whether a real drain must be expected to retry a rejected eviction until its timeout.
 
-        In the second case, the reason is stored in `pod.budget_reason`.
+        That is the case if the request keeps failing, or if the PDB that rejected it either cannot be read or will never
+        allow a disruption by waiting. In the last case, the reason is stored in `pod.budget_reason`.
         """
         refusal = pod.attempts.refusal
+        if refusal is not None and refusal.kind in UNANSWERED:
+            return True
         if refusal is None or not pod.attempts.rejected_by_budget:
             return False
         if needs_human(refusal):

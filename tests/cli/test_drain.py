@@ -433,3 +433,18 @@ async def test_interrupted_at_a_terminal(
     assert echoes == [0, termios.ECHO]  # or else Enter would leave old lines behind
     assert (process.returncode, screen.endswith(b"A\r \x1b[J\r")) == (code, True)
     assert errors.decode().splitlines()[-1] == "3 nodes stay cordoned. To undo that, run: kubectl uncordon n0 n1 n2"
+
+
+async def test_dry_run_names_a_missing_node(server: Simulation, cli: Cli) -> None:
+    """When one of several nodes in a dry run does not exist, it should name that node."""
+    outcome = await cli("drain", "n0", "n9", "--dry-run=server")
+    assert (outcome.code, outcome.err.count("error: n9: the node does not exist")) == (1, 1)
+
+
+@pytest.mark.parametrize(("mode", "code"), [("server", 1), ("client", 0)])
+async def test_failing_evictions_fail_a_server_dry_run(server: Simulation, cli: Cli, mode: str, code: int) -> None:
+    """When evictions keep getting a 500, it should fail only the dry run in which kubectl sends evictions too."""
+    server.pod("n0")
+    server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "etcd is away"), times=None)
+    outcome = await cli("drain", "n0", f"--dry-run={mode}")
+    assert (outcome.code, "etcd is away" in outcome.out) == (code, True)

@@ -8,11 +8,12 @@ from typing import Any
 import pytest
 
 from eviction import NodeProgress, Requeue, drain
+from informer import ApiError
 from informer.testing import faults, match
 
 from .observing import drain_for, drainer_of, in_seconds
-from .simulation import PODS, TOLERATES, Simulation
-from .test_commands import failure
+from .simulation import NODES, PODS, TOLERATES, Simulation
+from .test_commands import BROKEN, failure
 
 
 async def test_cancelled_before_any_eviction(server: Simulation, api: Any) -> None:
@@ -53,3 +54,92 @@ async def test_a_strict_failure_is_checked_again(server: Simulation, api: Any, s
         await asyncio.sleep(3)
         progress = await drainer.step("n0", deadline=deadline)
     assert (progress.failed, progress.requeue) == (True, requeue)
+
+
+def replace_node(server: Simulation, name: str, **spec: Any) -> None:
+    server.delete(NODES, name)
+    server.create(NODES, {"metadata": {"name": name}, "spec": spec})
+    server.pod(name, "new")
+
+
+async def test_node_replaced_before_its_turn_is_left_alone(server: Simulation, api: Any) -> None:
+    """When a node is recreated while it waits for its turn, it should be neither cordoned nor drained."""
+    nodes = server.nodes(2)
+    server.pod("n0", stops_after=5)
+    server.later(2, replace_node, server, "n1")
+    assert "n1: the node was replaced" in str(await failure(api, nodes, parallel=1))
+    assert (server.cordoned("n1"), server.on("n1")) == (False, ["new-1"])
+
+
+async def test_node_replaced_between_cordon_attempts_is_left_alone(server: Simulation, api: Any) -> None:
+    """When a node is recreated before its cordon is retried, it should be neither cordoned nor drained."""
+    server.faults.add(match("patch", NODES), BROKEN)
+    server.later(0.5, replace_node, server, "n0")
+    assert "n0: the node was replaced" in str(await failure(api, server.nodes(1)))
+    assert (server.cordoned("n0"), server.evicted) == (False, [])
+
+
+async def test_node_replaced_after_its_drain_is_left_alone(server: Simulation, api: Any) -> None:
+    """When a drained node is replaced by a cordoned node, it should not be drained again."""
+    nodes = server.nodes(2)
+    server.pod("n0", stops_after=5)
+    server.later(2, lambda: replace_node(server, "n1", unschedulable=True))
+    await drain(api, nodes)
+    assert server.on("n1") == ["new-1"]
+
+
+@pytest.mark.parametrize("uncordoned_later", [False, True])
+@pytest.mark.parametrize("kind", [TimeoutError, ApiError])
+async def test_on_cordon_error_stops_the_drain(
+    server: Simulation, api: Any, kind: type[Exception], uncordoned_later: bool
+) -> None:
+    """When `on_cordon` raises what a request could raise, it should stop the drain before the node is cordoned."""
+    server.pod(*server.nodes(1), stops_after=5)
+    if uncordoned_later:
+        server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
+        server.later(1, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
+
+    def on_cordon(_: str) -> None:
+        raise kind("not recorded")
+
+    with pytest.raises(kind, match="not recorded"):
+        await drain(api, "n0", on_cordon=on_cordon)
+    assert not server.cordoned("n0")
+
+
+async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any) -> None:
+    """When a strict drain's check for new pods fails twice, it should still find and evict a new pod."""
+    nodes = server.nodes(2)
+    server.pod("n1", stops_after=5)
+    server.later(2, server.pod, "n0", "late")
+    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), BROKEN, times=2))
+    await drain(api, nodes, strict=True)
+    assert server.on("n0") == []
+
+
+@pytest.mark.parametrize(("limit", "seconds"), [(None, 12), (7, 7)])
+async def test_strict_drain_fails_without_the_final_check(
+    server: Simulation, api: Any, limit: int | None, seconds: int
+) -> None:
+    """When a strict drain's check for new pods keeps failing, it should fail that node within the timeout."""
+    nodes = server.nodes(2)
+    server.pod("n1", stops_after=5)
+    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), BROKEN, times=None))
+    error = await failure(api, nodes, strict=True, timeout=limit)
+    assert "n0: not safe to switch off; not checked for new pods" in str(error)
+    assert server.elapsed == seconds
+
+
+async def test_deleted_node_passes_the_final_check(server: Simulation, api: Any) -> None:
+    """When a drained node is deleted before a strict drain ends, it should stay drained."""
+    nodes = server.nodes(2)
+    server.pod("n1", stops_after=5)
+    server.later(2, server.delete, NODES, "n0")
+    assert (await drain(api, nodes, strict=True)).done
+
+
+async def test_drained_node_survives_the_timeout_of_another(server: Simulation, api: Any) -> None:
+    """When another node uses up a strict drain's timeout, it should still report the drained node as done."""
+    nodes = server.nodes(2)
+    server.pod("n1", stops_after=None)
+    assert (await failure(api, nodes, strict=True)).result.nodes["n0"].done
