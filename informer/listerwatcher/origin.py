@@ -13,8 +13,7 @@ class Origin:
         server: The API server's address, or an empty string if it is unknown.
         namespace: The single namespace that the source lists. It is empty if the source lists all namespaces, or if
             that is unknown.
-        field_selector: The source's field selector. It is empty if there is none, or if the source may have other
-            filters that its `selects` method does not report.
+        field_selector: The source's field selector. It is empty if there is none, or if that is unknown.
     """
 
     server: str = ""
