@@ -89,7 +89,7 @@ def _documents(data: bytes | str, text_keys: Container[str]) -> Iterator[Any]:
             return
     import yaml  # noqa: PLC0415
 
-    events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    events: Iterator[Any] = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
     try:
         # Each builder consumes the events of one document from the shared stream.
         for root in (event for event in events if isinstance(event, yaml.NodeEvent)):
