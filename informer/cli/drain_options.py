@@ -70,7 +70,7 @@ def _add_kubectl_options(group: argparse._ArgumentGroup) -> None:
         type=_duration,
         default=0,
         metavar="TIME",
-        help="how long the whole command may take before it gives up, such as 10m (default: no limit)",
+        help="how long the drain of all nodes may take before it gives up, such as 10m (default: no limit)",
     )
     _switch(group, "--force", "also evict pods that no controller manages, and that will therefore not be recreated")
     _switch(group, "--delete-emptydir-data", "also evict pods with an emptyDir volume, whose data is then lost")

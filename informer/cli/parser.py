@@ -106,7 +106,7 @@ def parser(prog: str = _MODULE) -> argparse.ArgumentParser:
         "--print-rules",
         action="store_true",
         help="instead of scanning, print CEL rules that make the API server enforce each --check, both for the CRD and "
-        "as a ValidatingAdmissionPolicy",
+        "as a ValidatingAdmissionPolicy. The rules apply to all objects, regardless of -n and the selectors",
     )
     watch = commands.add_parser(
         "watch",

@@ -43,7 +43,9 @@ def count(number: int, one: str, many: str = "") -> str:
     return f"{number:,} {one if number == 1 else many or one + 's'}"
 
 
-def table(report: ScanReport, resource: Resource, where: str, style: Style, *, by: str = "") -> Iterable[str]:
+def table(
+    report: ScanReport, resource: Resource, where: str, style: Style, *, by: str = "", hint: str = ""
+) -> Iterable[str]:
     """Yield the lines of a scan's default output: a row per problem, the fix commands and a summary.
 
     Args:
@@ -52,10 +54,13 @@ def table(report: ScanReport, resource: Resource, where: str, style: Style, *, b
         where: The namespace or "the whole cluster", as a phrase.
         style: The colours to use.
         by: The checks that were applied, as a phrase.
+        hint: A line to show before the fix commands.
     """
     if report.bad:
         yield from problem_rows(report.bad, resource, style)
         yield ""
+        if hint:
+            yield style("head", hint)
         yield from _advice(report.bad, style)
         for entry in report.bad:
             if gap := fix_commands.gap(entry):
@@ -106,13 +111,15 @@ def _how_to_run(bad: Iterable[QuarantinedObject], *, several: bool) -> str:
     return f"To fix an object, run `{assignments}` with the correct value on a line of its own. Then run its command{again}:"
 
 
-def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style) -> Iterable[str]:
+def unreadable_table(found: Sequence[Unreadable], resource: Resource, style: Style, *, hint: str = "") -> Iterable[str]:
     """Yield the lines of the report on objects that the API server itself cannot read."""
     first = 0 if resource.namespaced else 1
     rows = [(excerpt(one.namespace, 260), excerpt(one.name, 260), excerpt(one.reason, 1000))[first:] for one in found]
     yield from _columns(("NAMESPACE", "NAME", "REASON")[first:], rows, style)
     yield ""
     yield from (style("head", advice) for advice in dict.fromkeys(one.advice for one in found))
+    if hint and any(one.commands for one in found):
+        yield style("head", hint)
     yield from (f"  {command}" for one in found for command in one.commands if command.isprintable())
     yield ""
     yield style(

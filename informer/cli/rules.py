@@ -2,9 +2,9 @@
 
 The rules come in two forms: for the CRD's schema, and as a ValidatingAdmissionPolicy for users who do not own the
 CRD. Both allow an update of an already invalid object if the invalid field is unchanged. Otherwise nobody could
-label
-the object or remove its finalizer. The CRD's rules allow this only from Kubernetes 1.30. For a path with `[*]`, the
-policy requires the whole list or map to be unchanged.
+label the object or remove its finalizer. The CRD's rules allow this only from Kubernetes 1.30. For a path with `[*]`,
+the policy requires the whole list or map to be unchanged. For a required field outside of any list or map, the policy
+allows the update if the field was absent, but not if it is null.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from informer.checks.field_checks import UnseenPaths
 from informer.cli import render, rules
 from informer.cli.errors import CommandError, one_line
 from informer.cli.model import find_model, reading
-from informer.cli.target import ScanScope, open_scope
+from informer.cli.target import ScanScope, kubectl_hint, open_scope
 from informer.cli.unreadable import Search
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject
@@ -31,6 +31,9 @@ async def run(options: argparse.Namespace) -> int:
     model = None if options.model is None else find_model(options.model)
     async with open_scope(options, verb="list") as scope:
         if options.print_rules:
+            hint = kubectl_hint(options)
+            if hint and options.output != "json":
+                print(f"# {hint}")
             print(rules.text(options.check, scope.resource, scope.crd, as_json=options.output == "json"))
             return 0
         try:
@@ -52,9 +55,9 @@ async def _scan(options: argparse.Namespace, scope: ScanScope, model: object) ->
         checks = [*scope.checks, look]
         report = await scan(scope.source, checks=checks, decode=reader, request_timeout=options.request_timeout)
     by = _checked_by(options)
-    _print(
-        options, scope, render.table(report, scope.resource, scope.where, render.Style.of(sys.stdout), by=by), report
-    )
+    style = render.Style.of(sys.stdout)
+    table = render.table(report, scope.resource, scope.where, style, by=by, hint=kubectl_hint(options))
+    _print(options, scope, table, report)
     if not (report.checked or report.unidentifiable):
         await scope.explain_nothing()
     for note in _notes(report, unseen, scope, checked=bool(by)):
@@ -70,7 +73,7 @@ async def _name_unreadable(options: argparse.Namespace, scope: ScanScope, error:
         advice = "try again in a minute" if scope.namespace is None else "the cause may be in another namespace: try -A"
         outcome = search.unfinished or f"each object in {scope.where} can be read now; {advice}"
         raise CommandError(f"{one_line(error)}, says {scope.cluster}; {outcome}")
-    table = render.unreadable_table(found, scope.resource, render.Style.of(sys.stdout))
+    table = render.unreadable_table(found, scope.resource, render.Style.of(sys.stdout), hint=kubectl_hint(options))
     _print(options, scope, table, ScanReport(len(found), (), 0), bad=[render.unreadable_entry(one) for one in found])
     if search.unfinished:
         print(f"note: there may be more: {search.unfinished}", file=sys.stderr)

@@ -15,7 +15,7 @@ from attrs import define, field
 
 from informer.cli import render
 from informer.cli.errors import CommandError, explain, one_line
-from informer.cli.target import ScanScope, open_scope
+from informer.cli.target import ScanScope, kubectl_hint, open_scope
 from informer.core import fix_commands
 from informer.core.changes import Added, Change, Quarantined, Removed, Updated
 from informer.core.errors import ApiError, SyncError
@@ -39,12 +39,12 @@ async def run(options: argparse.Namespace) -> int:
         CommandError: The informer failed permanently, or had not synced when the time ran out.
     """
     async with open_scope(options, verb="watch") as scope:
-        return await _follow(scope, options.seconds, InformerOptions(request_timeout=options.request_timeout))
+        lines = Lines(render.Style.of(sys.stdout), kubectl_hint(options))
+        return await _follow(scope, lines, options.seconds, InformerOptions(request_timeout=options.request_timeout))
 
 
-async def _follow(scope: ScanScope, seconds: float | None, options: InformerOptions) -> int:
+async def _follow(scope: ScanScope, lines: Lines, seconds: float | None, options: InformerOptions) -> int:
     quarantine = Quarantine()
-    lines = Lines(render.Style.of(sys.stdout))
     watched = DegradedListerWatcher(scope.source, checks=scope.checks, quarantine=quarantine)
     async with SharedInformer(watched, options=options) as informer:
         try:
@@ -141,6 +141,7 @@ class Lines:
     """Prints one line per event, labelled like kubectl's watch events (ADDED, MODIFIED, DELETED) where possible."""
 
     _style: render.Style
+    _hint: str = ""
     _bad: set[str] = field(factory=set, init=False)
     _ended: set[str] = field(factory=set, init=False)
 
@@ -180,7 +181,10 @@ class Lines:
         self._bad.add(entry.key)
         state = f"{entry.termination}; " if entry.terminating else ""
         self._say("bad", "QUARANTINED", entry.key, state + entry.summary)
-        for command in fix_commands.advice(entry).commands:
+        commands = fix_commands.advice(entry).commands
+        if commands and self._hint:
+            print(f"         {self._style('dim', self._hint)}", flush=True)
+        for command in commands:
             print(f"         {self._style('dim', f'$ {command}')}", flush=True)
 
     def _say(self, role: str, label: str, what: str, more: str = "") -> None:

@@ -1,0 +1,30 @@
+"""The output tells the user what to do next."""
+
+from __future__ import annotations
+
+import pytest
+
+from informer.testing import FakeApiServer
+from tests.cli.conftest import CRDS, NODEPOOLS, Cli, nodepools_crd, pool
+
+pytestmark = pytest.mark.usefixtures("kubeconfig")
+
+CHECK = "--check=duration:spec.nodeDrainTimeout"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["scan", CHECK],
+        ["scan", CHECK, "--print-rules"],
+        ["scan", "--error", 'time: missing unit in duration "1"'],
+        ["watch", CHECK, "--seconds=5"],
+    ],
+)
+async def test_cluster_flags_precede_the_kubectl_commands(server: FakeApiServer, cli: Cli, command: list[str]) -> None:
+    """When a flag selects the cluster, it should say that the printed kubectl commands need that flag too."""
+    server.create(CRDS, nodepools_crd(nodeDrainTimeout={"type": "string"}))
+    server.create(NODEPOOLS, pool("a", "1"))
+    out = (await cli(*command, "nodepools", "-A", "--context", "fake")).out
+    assert out.index("add these flags to each command: --context=fake\n") < out.index("kubectl patch")
+    assert "these flags" not in (await cli(*command, "nodepools", "-A")).out
