@@ -848,3 +848,12 @@ async def test_a_thread_that_hangs(caplog: pytest.LogCaptureFixture, monkeypatch
             assert lines(caplog)
     finally:
         gate.set()
+
+
+async def test_a_removed_handler_has_no_backlog(informer: SharedInformer) -> None:
+    """When a handler is removed while changes are pending, it should no longer count them in its backlog."""
+    handler = informer.add_handler(on_add=lambda _: asyncio.sleep(10))
+    await settle()
+    assert handler.backlog > 1
+    await handler.remove()
+    assert handler.backlog == 0
