@@ -548,7 +548,14 @@ class Reflector(Generic[T]):
             # Yield after applying the event, so that the handlers run in the same turn of the event loop. An extra turn
             # would cost 20,000 CPU instructions.
             if time_slice.expired():
-                await time_slice.yield_to_loop()
+                try:
+                    await time_slice.yield_to_loop()
+                except asyncio.CancelledError:
+                    # A source's own `asyncio.timeout` around its `yield` can expire here, between two changes that
+                    # share a version. The next watch would start after that version and lose the remaining changes.
+                    if idle.cutoff is None:
+                        state.request_list(1)
+                    raise
         return heard
 
     def _watch_works(self) -> None:

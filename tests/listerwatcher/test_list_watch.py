@@ -28,6 +28,7 @@ from informer import (
     StreamBrokenError,
     checks,
 )
+from informer.core._aio import TimeSlice
 from informer.testing import FakeListerWatcher
 from tests.degraded.support import receive
 from tests.support import WIDGETS, Replay, names, short
@@ -426,3 +427,26 @@ async def test_an_unencodable_row_keeps_its_labels(other_label: object) -> None:
         assert informer.lister.list(label_selector="app=db", require_complete=True) == []
         with pytest.raises(IncompleteError):
             informer.lister.list(label_selector="app=web", require_complete=True)
+
+
+async def test_a_timeout_within_a_transaction_loses_no_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the watch function's own timeout expires between two rows of one version, it should list again."""
+    monkeypatch.setattr(TimeSlice, "expired", lambda _: True)
+    rows: list[dict[str, Any]] = []
+
+    async def list_objects(_options):
+        return {"items": rows, "metadata": {"resourceVersion": 2 if rows else 1}}
+
+    async def watch_objects(options):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(options.timeout) as timeout:
+                if options.resource_version == "1":
+                    rows.extend(host(name, 2) for name in "abcde")
+                    timeout.reschedule(asyncio.get_running_loop().time())
+                    for row in rows:
+                        yield {"type": "ADDED", "object": row}
+                await asyncio.Event().wait()
+
+    async with SharedInformer(ListWatch(HOSTS, list_objects, watch_objects)) as informer:
+        await asyncio.sleep(60)
+        assert (set(informer.lister), informer.health.state) == (set("abcde"), "live")
