@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
+from eviction.decide.arguments import require_method
 from eviction.decide.throttle import EvictionThrottle
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class EvictionMetrics:
     def __init__(self, registry: CollectorRegistry, /, *, throttle: EvictionThrottle) -> None:
         from prometheus_client import Counter, Histogram  # noqa: PLC0415 - importing `eviction` must not import prometheus_client
 
+        require_method("registry", registry, "register", "a CollectorRegistry")
         self._throttle = throttle
         self._lock = threading.Lock()
         self._released: OrderedDict[Hashable, float] = OrderedDict()

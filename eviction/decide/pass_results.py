@@ -21,6 +21,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
+from eviction.decide.arguments import require_clock, require_method
 from eviction.decide.deadline import Deadline
 from eviction.decide.requeue import Requeue
 from eviction.decide.seconds import at_least
@@ -62,6 +63,7 @@ class PassResults:
         retry_errors_in: float = 30.0,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        require_clock(clock)
         self._floor = at_least(0.0, floor, "floor")
         self._ceiling = None if ceiling is None else at_least(0.0, ceiling, "ceiling")
         if self._ceiling is not None and self._floor > self._ceiling:
@@ -102,6 +104,7 @@ class PassResults:
         Raises:
             TypeError: `requeue` is neither a `Requeue` nor None.
         """
+        require_method("deadline", deadline, "clamp", "a Deadline", optional=True)
         wanted = Requeue.DONE if requeue is None else requeue
         if not isinstance(wanted, Requeue):
             raise TypeError(

@@ -8,6 +8,8 @@ from typing import Any, Final, Protocol, Self, TypeAlias
 
 from attrs import field, frozen
 
+from eviction.decide.arguments import require_method
+
 FINISHED: Final = frozenset({"Succeeded", "Failed"})
 SHOWN_PODS: Final = 5
 """The maximum number of pods that the message of a status condition names."""
@@ -136,6 +138,7 @@ def pods_to_evict(
             is not set.
         TypeError: A pod is a `PodRef`, which lacks the owner references that this function needs.
     """
+    require_method("pods", pods, "__iter__", "a list of pods")
     chosen: list[PodRef] = []
     lost: dict[str, list[str]] = {}
     for pod in pods:

@@ -40,6 +40,7 @@ from typing import TYPE_CHECKING, Final, Literal, Self, TypeAlias, cast
 from attrs import define, field, frozen
 from msgspec import Struct
 
+from eviction.decide.arguments import require_clock, require_key
 from eviction.decide.backoff import BackoffPolicy, OverloadPause, needs_human, requested_wait
 from eviction.decide.refusal import Refusal, RefusalKind
 from eviction.decide.requeue import Requeue
@@ -248,6 +249,7 @@ class EvictionThrottle:
         clock: Callable[[], float] = time.monotonic,
         rng: Callable[[], float] = random.random,
     ) -> None:
+        require_clock(clock)
         self._policy = BackoffPolicy(
             interval=at_least(0.0, interval, "interval"),
             factor=at_least(1.0, factor, "factor"),
@@ -286,6 +288,7 @@ class EvictionThrottle:
             A `Permit`, or a `Denied` if the key has to wait. If several callers request the same key at once, only
             one of them gets the permit, unless the throttle is turned off.
         """
+        require_key("key", key)
         with self._lock:
             now = self._now()
             if not self._policy.interval:
@@ -310,6 +313,7 @@ class EvictionThrottle:
 
         This does not reserve the key. Test the result with `is not None`, because a `Denied` is falsy.
         """
+        require_key("key", key)
         with self._lock:
             return self._denied(key, self._entries.get(key), self._now()) if self._policy.interval else None
 
@@ -326,6 +330,7 @@ class EvictionThrottle:
         Raises:
             ValueError: `min_gap` is negative or not finite.
         """
+        require_key("key", key)
         gap = at_least(0.0, min_gap, "min_gap")
         with self._lock:
             entry = self._entries.get(key)
@@ -336,6 +341,7 @@ class EvictionThrottle:
 
     def forget(self, key: Hashable, /) -> None:
         """Drop the key's delay and its count of attempts, unless an attempt for the key is in flight."""
+        require_key("key", key)
         with self._lock:
             entry = self._entries.get(key)
             if entry is not None and not self._in_flight(entry, self._now()):

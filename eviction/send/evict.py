@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from attrs import evolve, frozen
 
+from eviction.decide.arguments import require_key, require_method
 from eviction.decide.backoff import needs_human
 from eviction.decide.deadline import Deadline
 from eviction.decide.pods import SHOWN_PODS, PodLike, PodRef
@@ -148,6 +149,7 @@ async def evict(
 
 
 def _require_grace_period(grace_period: int | None) -> None:
+    require_method("grace_period", grace_period, "__float__", "a number of seconds", optional=True)
     if grace_period is not None and grace_period < 0:
         raise ValueError(f"grace_period must be 0 or more seconds, not {grace_period!r}")
 
@@ -192,6 +194,13 @@ async def evict_node(
     """
     from eviction.send import request  # noqa: PLC0415 - keeps `import eviction` cheap
 
+    require_key("node", node)
+    require_method("pods", pods, "__iter__", "a list of pods")
+    require_method("throttle", throttle, "acquire", "an EvictionThrottle")
+    require_method("deadline", deadline, "clamp", "a Deadline", optional=True)
+    require_method("budgets", budgets, "forget", "a BudgetIndex", optional=True)
+    require_method("metrics", metrics, "attempted", "an EvictionMetrics", optional=True)
+    require_method("concurrency", concurrency, "__float__", "a number")
     if concurrency < 1:
         raise ValueError(f"concurrency must be at least 1, not {concurrency!r}")
     _require_grace_period(grace_period)

@@ -15,6 +15,7 @@ from informer.blocking.lifetime import STOP_SECONDS, Lifetime
 from informer.blocking.shared_informer import SharedInformer
 from informer.checks.field_checks import Check
 from informer.client.shard import Shard
+from informer.core.arguments import require_member
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
@@ -47,6 +48,8 @@ class InformerFactory:
     """
 
     def __init__(self, client: Client, /, *, options: InformerOptions | None = None) -> None:
+        if options is not None:
+            require_member("options", options, "registry", "an InformerOptions")
         options = InformerOptions() if options is None else options
         if options.on_unhealthy is not None:
             on_unhealthy = for_thread(options.on_unhealthy, "on_unhealthy")

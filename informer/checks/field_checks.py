@@ -14,6 +14,7 @@ from informer.checks import formats
 from informer.checks.crd_schema import SchemaCheck
 from informer.codec import fields
 from informer.codec.fields import Found, Steps
+from informer.core.arguments import require_hashable, require_iterable, require_string
 from informer.core.objects import KubeObject
 from informer.core.problems import (
     A_DURATION,
@@ -47,6 +48,7 @@ def as_words(words: Iterable[str]) -> tuple[str, ...]:
     Raises:
         TypeError: It is a single string, or contains something other than strings.
     """
+    require_iterable("allow", words)
     found = tuple(words)
     if isinstance(words, str) or not all(isinstance(word, str) for word in found):
         raise TypeError(
@@ -249,6 +251,7 @@ def as_checks(checks: Iterable[Check]) -> tuple[Check, ...]:
     """
     if callable(checks):
         raise TypeError("checks must be a list; for a single check, write checks=[check]")
+    require_iterable("checks", checks)
     return tuple(checks)
 
 
@@ -278,6 +281,7 @@ def parse_path(text: str) -> Steps:
     Raises:
         ValueError: The path is malformed.
     """
+    require_string("path", text)
     steps: list[str | None] = []
     position = 0
     while position < len(text):
@@ -356,6 +360,7 @@ def timestamp(
         ValueError: The path is malformed, or `go_type` is unknown.
         TypeError: `allow` is not a collection of strings.
     """
+    require_hashable("go_type", go_type)
     if go_type not in {"Time", "MicroTime"}:
         raise ValueError(f"go_type must be 'Time' or 'MicroTime', not {go_type!r}")
     rule, expected = (formats.time_rule, A_TIME) if go_type == "Time" else (formats.micro_time_rule, A_MICRO_TIME)

@@ -9,7 +9,7 @@ from typing import Self
 
 from attrs import field, frozen
 
-from informer.core.arguments import describe_argument
+from informer.core.arguments import describe_argument, require_number, require_string
 
 _HASHES = 1 << 64
 _FNV_OFFSET = 0xCBF29CE484222325
@@ -73,6 +73,8 @@ class Shard:
             ValueError: The host name does not end in a number below `total`.
         """
         name = socket.gethostname() if hostname is None else hostname
+        require_string("hostname", name)
+        require_number("total", total)
         found = _ORDINAL.fullmatch(name.partition(".")[0])
         if found is None:
             raise ValueError(f"host name {name!r} must end in the ordinal of a StatefulSet pod, as in 'operator-2'")

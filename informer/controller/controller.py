@@ -22,6 +22,7 @@ from informer.controller.workqueue import Backoff, WorkItem, WorkQueue
 from informer.controller.writes.ownership.deferred_owners import set_deferred_owners
 from informer.controller.writes.reconcile_writer import FOREGROUND, ORPHAN, ReconcileWriter
 from informer.controller.writes.send.writer import Writer
+from informer.core.arguments import describe_argument, require_string
 from informer.core.changes import Removed
 from informer.core.errors import (
     InformerError,
@@ -190,6 +191,7 @@ class Controller(Runner, Generic[M]):
                 controller already has a finalizer.
             TypeError: `formerly` is a single string, or contains something other than strings.
         """
+        require_string("name", name)
         if "/" not in name:
             raise ValueError(
                 f"the finalizer name {name!r} must have a domain prefix, such as example.test/{name},"
@@ -247,7 +249,9 @@ class Controller(Runner, Generic[M]):
         """
         if not isinstance(key, str) or not key or key.count("/") != self.informer.resource.namespaced:
             wanted = "namespace/name" if self.informer.resource.namespaced else "name"
-            raise ValueError(f"{key!r} is not a valid key for {self.informer.resource}; use {wanted!r}, or obj.key")
+            raise ValueError(
+                f"{describe_argument(key)} is not a valid key for {self.informer.resource}; use {wanted!r}, or obj.key"
+            )
         super().add(key, priority=priority)
 
     # ------------------------------------------------------------------ running

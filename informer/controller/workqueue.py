@@ -38,7 +38,7 @@ from attrs import field, frozen
 from eviction import Requeue
 from informer.controller.failures import retry_delay
 from informer.core._aio import TimeSlice
-from informer.core.arguments import describe_argument
+from informer.core.arguments import describe_argument, require_hashable, require_number, require_seconds
 
 K = TypeVar("K", bound=Hashable)
 
@@ -70,6 +70,9 @@ class Backoff:
     rng: Callable[[], float] = field(default=random.random, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
+        require_seconds("initial", self.initial)
+        require_seconds("maximum", self.maximum)
+        require_number("jitter", self.jitter)
         if not 0 < self.initial <= self.maximum < math.inf:
             raise ValueError(f"Backoff needs 0 < initial <= maximum, not {self.initial!r} and {self.maximum!r}")
         if not 0 <= self.jitter < math.inf:
@@ -176,6 +179,9 @@ class WorkQueue(Generic[K]):
         """
         if self._closed:
             return
+        require_hashable("key", key, "hashable")
+        require_hashable("priority", priority, "a number")
+        require_seconds("after", after)
         if not math.isfinite(after):
             raise ValueError(f"after must be a finite number of seconds, not {after!r}")
         now = self._now()

@@ -1,6 +1,12 @@
-"""Describes a wrong argument in an error message, without revealing an object that was passed by mistake."""
+"""Reports a wrong argument by its name, before it can fail inside the library.
+
+The checks ask for a member of the expected type, and not for its class, so that mocks and duck types pass. An error never
+shows an object, because it may be a Secret that was passed by mistake.
+"""
 
 from __future__ import annotations
+
+from datetime import timedelta
 
 _SCALARS = (str, int, float, type, type(None))
 
@@ -14,3 +20,45 @@ def describe_argument(value: object) -> str:
     if all(isinstance(part, _SCALARS) for part in parts):
         return f"{value!r:.200}"
     return type(value).__name__
+
+
+def wrong_type(name: str, value: object, expected: str) -> TypeError:
+    """Return the error for an argument that is not what `expected` describes."""
+    return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
+
+
+def require_member(name: str, value: object, member: str, expected: str) -> None:
+    """Raise `TypeError` unless the argument has a member that the expected type has."""
+    if not hasattr(type(value), member) and not hasattr(value, member):  # asking the class first runs no property
+        raise wrong_type(name, value, expected)
+
+
+def require_string(name: str, value: object) -> None:
+    """Raise `TypeError` unless the argument is a string."""
+    require_member(name, value, "strip", "a string")
+
+
+def require_iterable(name: str, value: object) -> None:
+    """Raise `TypeError` unless the argument can be iterated."""
+    if not hasattr(value, "__getitem__"):
+        require_member(name, value, "__iter__", "a list")
+
+
+def require_hashable(name: str, value: object, expected: str = "a string") -> None:
+    """Raise `TypeError` unless the argument can be the key of a dict."""
+    if getattr(value, "__hash__", None) is None:
+        raise wrong_type(name, value, expected)
+
+
+def require_number(name: str, value: object, *, optional: bool = False) -> None:
+    """Raise `TypeError` unless the argument is a number, or is None and `optional`."""
+    if value is not None or not optional:
+        require_member(name, value, "__float__", "a number")
+
+
+def require_seconds(name: str, value: object, *, optional: bool = False) -> None:
+    """Raise `TypeError` unless the argument is a number of seconds, or is None and `optional`."""
+    if isinstance(value, timedelta):
+        raise TypeError(f"{name} must be a number of seconds, not a timedelta; pass its total_seconds()")
+    if value is not None or not optional:
+        require_member(name, value, "__float__", "a number of seconds")

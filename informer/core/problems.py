@@ -9,6 +9,8 @@ from typing import Literal, TypeAlias, get_args
 
 from attrs import asdict, field, frozen
 
+from informer.core.arguments import require_iterable, require_string
+
 Path: TypeAlias = tuple[str | int, ...]
 JsonType: TypeAlias = Literal["string", "integer", "number", "boolean", "array", "object"]
 
@@ -50,6 +52,7 @@ def _path(parts: Iterable[str | int]) -> Path:
     """Convert a path to a tuple. Validate it, so that a wrong path fails in the check and not later in the logging
     code.
     """
+    require_iterable("path", parts)
     path = tuple(parts)
     if isinstance(parts, str) or not all(isinstance(part, str | int) for part in path):
         raise TypeError(f"the path of a problem is written ('spec', 'groups', 1), not {excerpt(repr(parts))}")
@@ -62,6 +65,7 @@ def json_types(names: Iterable[JsonType]) -> tuple[JsonType, ...]:
     Raises:
         ValueError: A name is not that of a JSON type.
     """
+    require_iterable("expected_types", names)
     types = tuple(dict.fromkeys(names))
     if not all(name in get_args(JsonType) for name in types):
         raise ValueError(f"expected_types is a tuple of some of {get_args(JsonType)}, not {excerpt(repr(names))}")
@@ -79,6 +83,7 @@ def readable(text: str) -> str:
 
 
 def _short_value(text: str) -> str:
+    require_string("the value of a Problem", text)
     return excerpt(readable(text))
 
 
@@ -89,6 +94,7 @@ def _readable(escape: re.Match[str]) -> str:
 
 
 def _short_reason(text: str) -> str:
+    require_string("each of reason, expected and no_command", text)
     return excerpt(text, _REASON_LIMIT)
 
 

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from attrs import field, frozen
 
-from informer.core.arguments import describe_argument
+from informer.core.arguments import describe_argument, require_string
 
 # The built-in kinds by API group, including those of alpha and removed versions. A star marks a cluster-scoped kind.
 _BUILT_IN = {
@@ -123,6 +123,7 @@ class Resource:
 
     def __attrs_post_init__(self) -> None:
         for part, text in (("group", self.group or "core"), ("version", self.version), ("plural", self.plural)):
+            require_string(part, text)
             if text in {"", ".", ".."} or text != quote(text.lower(), safe=""):
                 msg = f"{part} {text!r} of a Resource must be a plain lower-case name, such as 'nodepools'"
                 raise ValueError(msg)
@@ -143,6 +144,7 @@ class Resource:
         Raises:
             ValueError: The name has no version, as in `deployments.apps`.
         """
+        require_string("text", text)
         plural, _, rest = text.partition(".")
         version, _, group = rest.partition(".")
         if not plural or not _VERSION.fullmatch(version):

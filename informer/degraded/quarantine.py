@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from attrs import define, evolve, field, frozen
 
+from informer.core.arguments import require_number, require_seconds
 from informer.core.errors import AllObjectsBadError, InformerError, TooManyBadObjectsError
 from informer.core.functions import is_asynchronous
 from informer.core.objects import KubeObject, is_recreated, same_content
@@ -83,6 +84,9 @@ class Quarantine(Mapping[str, QuarantinedObject]):
         logger: str = "informer.degraded",
         now: Callable[[], datetime] = lambda: datetime.now(UTC),
     ) -> None:
+        require_seconds("remind_every", remind_every)
+        require_number("max_entries", max_entries, optional=True)
+        require_number("max_bytes", max_bytes)
         if not 0 < remind_every < float("inf"):
             raise ValueError(f"remind_every must be a positive, finite number of seconds, not {remind_every}")
         if max_entries is not None and max_entries < 0:

@@ -11,6 +11,7 @@ from typing import Any, cast
 from attrs import evolve, frozen
 
 from informer.checks.field_checks import Check
+from informer.core.arguments import require_iterable, require_seconds
 from informer.core.errors import AnswerTooLargeError, ApiError
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -74,6 +75,8 @@ async def scan(
             needs other fields.
         ApiError, OSError, TimeoutError, aiohttp.ClientError: The source failed.
     """
+    require_seconds("request_timeout", request_timeout)
+    require_iterable("checks", checks)
     if not 1.0 <= request_timeout < math.inf:
         raise ValueError(f"request_timeout must be at least 1 second and finite, not {request_timeout!r}")
     checks = tuple(checks)

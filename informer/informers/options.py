@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from attrs import field, fields_dict, frozen
 
 from informer.cache.backoff import MAX_BACKOFF_SECONDS
+from informer.core.arguments import require_hashable, require_number, require_seconds
 from informer.core.functions import require_takes
 from informer.health.status import Health
 from informer.listerwatcher import timeouts
@@ -78,14 +79,19 @@ class InformerOptions:
     max_backoff: float = MAX_BACKOFF_SECONDS
 
     def __attrs_post_init__(self) -> None:
+        require_hashable("initial_list", self.initial_list)
+        require_number("max_bad", self.max_bad, optional=True)
+        require_number("max_backlog", self.max_backlog)
         if self.initial_list not in {"list", "stream", "auto"}:
             raise ValueError(f"initial_list must be 'list', 'stream' or 'auto', not {self.initial_list!r}")
         for name in ("resync_period", "relist_period"):
             period = getattr(self, name)
+            require_seconds(name, period, optional=True)
             if period is not None and not 1.0 <= period < math.inf:
                 raise ValueError(f"{name} must be at least 1 second and finite, or None for never, not {period!r}")
         for name in ("request_timeout", "watch_timeout", "unhealthy_after"):
             seconds = getattr(self, name)
+            require_seconds(name, seconds)
             if not 1.0 <= seconds < math.inf:
                 raise ValueError(f"{name} must be at least 1 second and finite, not {seconds!r}")
         if self.max_bad is not None and self.max_bad < 0:

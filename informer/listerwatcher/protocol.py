@@ -14,6 +14,7 @@ from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 from attrs import field, frozen
 from msgspec import Struct
 
+from informer.core.arguments import require_number
 from informer.core.objects import describe_value
 from informer.core.quarantined import QuarantinedObject
 from informer.core.resource import Resource
@@ -149,6 +150,7 @@ class ListOptions:
 
     @limit.validator
     def _positive(self, _: object, value: int | None) -> None:
+        require_number("limit", value, optional=True)
         if value is not None and value < 1:
             raise ValueError(f"limit must be at least 1, or None for no limit, not {value}")
 

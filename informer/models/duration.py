@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Self, overload
 
 from informer.checks import field_checks
 from informer.checks.formats import DurationError, parse_duration
+from informer.core.arguments import require_member
 from informer.models.leaves import leaf_type
 
 _MICROSECOND = timedelta(microseconds=1)
@@ -73,6 +74,7 @@ class Duration(timedelta):
         Returns:
             A `Duration` of the same length.
         """
+        require_member("value", value, "days", "a timedelta")
         return cls(value.days, value.seconds, value.microseconds)
 
     def __str__(self) -> str:

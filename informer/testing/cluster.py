@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
+from informer.core.arguments import require_iterable, require_member
 from informer.core.loop_thread import LoopThread
 from informer.core.resource import Resource, built_in_kind, singular
 from informer.core.selectors import compile_label_selector
@@ -45,7 +46,9 @@ class FakeCluster:
         self._served: dict[PathParts, Served] = {}
         self._removed: set[PathParts] = set()
         self._objects = Objects(self._history, self._served, now, self._random)
+        require_iterable("resources", resources)
         for resource in resources:
+            require_member("each of the resources", resource, "plural", "a Resource")
             self.add_resource(resource)
 
     # ------------------------------------------------------------------ resources

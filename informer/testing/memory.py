@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 
 from attrs import Factory, define, frozen
 
+from informer.core.arguments import require_member, require_string
 from informer.core.errors import ApiError
 from informer.core.objects import KubeObject, make_key
 from informer.core.resource import Resource, require_namespace
@@ -83,6 +84,9 @@ class FakeListerWatcher:
         cluster: FakeCluster | None = None,
         now: Callable[[], datetime] = loop_now,
     ) -> None:
+        require_member("resource", resource, "plural", "a Resource, such as informer.resources.PODS")
+        require_string("label_selector", label_selector or "")
+        require_string("field_selector", field_selector or "")
         require_namespace(namespace)
         self._resource = resource
         self._namespace = namespace

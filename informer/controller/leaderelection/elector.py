@@ -36,6 +36,7 @@ from informer.controller.leaderelection.clock import LeaseClock
 from informer.controller.leaderelection.lease import Lease
 from informer.controller.names import require_lease_name
 from informer.core import logs
+from informer.core.arguments import require_seconds, require_string
 from informer.core.errors import ApiError, InformerError
 from informer.core.resource import require_namespace
 from informer.core.tasks import TaskGroup, create_task
@@ -114,6 +115,11 @@ class LeaderElector:
         retry_period: float = 2.0,
         on_fatal: Callable[[str], object] = lambda _reason: os._exit(1),
     ) -> None:
+        require_seconds("lease_duration", lease_duration)
+        require_seconds("renew_deadline", renew_deadline)
+        require_seconds("retry_period", retry_period)
+        if identity is not None:
+            require_string("identity", identity)
         require_namespace(namespace)
         require_lease_name(name)
         if identity is not None and not identity.strip():

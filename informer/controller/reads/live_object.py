@@ -15,6 +15,7 @@ from informer.client.http import single_request
 from informer.client.http.transport import status_error
 from informer.controller.writes.reconcile_writer import ReconcileWriter
 from informer.controller.writes.send.writer import Writer
+from informer.core.arguments import require_hashable
 from informer.core.errors import ApiError, QuarantinedError, is_gone
 from informer.core.objects import KubeObject
 from informer.core.quarantined import QuarantinedObject
@@ -33,6 +34,7 @@ async def get(reconcile: ReconcileWriter, resource: Resource, name: str, namespa
     """Return the live object or its model instance, or None if it does not exist. `Context.get` documents the errors."""
     require_resource(resource)
     _require_name(name)
+    require_hashable("model", model, "a class")
     key = reconcile.key_of(resource, name, namespace)
     # This comes before the request, so that an unusable model is rejected even while the object does not exist.
     reader = None if model is None else _reader(reconcile.writer, resource, model)
