@@ -213,11 +213,10 @@ class BudgetIndex:
             self._deselected_marks[namespace] = self._throttle.mark()
             self._budgets.get(namespace, {}).pop(name, None)
             self._quarantined.get(namespace, {}).pop(name, None)
-            now = self._throttle.now()
             free = [
                 key
                 for key, waiter in self._waiters.get((namespace, name), {}).items()
-                if any(self._verdict(pod, now - self._probe_every)[0] == "allowed" for pod in waiter.pods)
+                if any(self._is_allowed(pod) for pod in waiter.pods)
             ]
             for key in free:
                 self._forget(key)
@@ -444,6 +443,10 @@ class BudgetIndex:
             return "unknown", budgets
         return verdict, budgets
 
+    def _is_allowed(self, pod: PodRef) -> bool:
+        # The age of a status does not matter here, because it only turns "blocked" into "unknown".
+        return self._verdict(pod, since=0.0)[0] == "allowed"
+
     def _freed_by(self, budget: _Budget) -> Iterator[Hashable]:
         """Unregister and yield the waiting keys that this PDB now allows, oldest first, up to its allowed disruptions."""
         own = self._waiters.get((budget.namespace, budget.name), {})
@@ -459,13 +462,12 @@ class BudgetIndex:
 
     def _frees(self, budget: _Budget, pod: PodRef, *, registered: bool) -> bool:
         selects = budget.selects(pod)
-        since = self._throttle.now() - self._probe_every
         # The PDB no longer selects the pod. That frees the pod only if it was waiting for this very PDB.
         if selects is False:
-            return registered and self._verdict(pod, since)[0] == "allowed"
+            return registered and self._is_allowed(pod)
         if selects and budget.spares(pod):  # The eviction of this unready pod uses up no disruption.
-            return self._verdict(pod, since)[0] == "allowed"
-        if budget.released >= (budget.headroom or 0) or (selects and self._verdict(pod, since)[0] != "allowed"):
+            return self._is_allowed(pod)
+        if budget.released >= (budget.headroom or 0) or (selects and not self._is_allowed(pod)):
             return False
         budget.released += 1
         return True
@@ -476,7 +478,7 @@ class BudgetIndex:
             return True
         if self._deselected_marks.get(pod.namespace, since) <= since:
             return False
-        return self._verdict(pod, self._throttle.now() - self._probe_every)[0] == "allowed"
+        return self._is_allowed(pod)
 
     def _drop_stale(self, budget_key: BudgetKey) -> None:
         # Check the oldest waiter each time a new one is registered. Otherwise the keys of deleted nodes would

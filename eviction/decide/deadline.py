@@ -130,7 +130,7 @@ def _utc(moment: datetime, what: str) -> datetime:
         )
     # Convert to UTC, because Python subtracts two datetimes of the same zone by their wall-clock values, which is off
     # by an hour across a daylight saving change.
-    if moment.tzinfo is None or moment.utcoffset() is None:
+    if moment.utcoffset() is None:
         raise ValueError(
             f"{what} must have a time zone, but {moment!r} is naive; use an aware datetime such as datetime.now(UTC)"
         )

@@ -248,7 +248,7 @@ def _step(holder: Any, name: str) -> Any:
     for attribute in (name, snake):
         if (value := getattr(holder, attribute, None)) is not None and not callable(value):
             return value
-    if hasattr(type(holder), "__getitem__") and not isinstance(holder, (str, bytes, list, tuple)):
+    if hasattr(type(holder), "__getitem__"):
         try:
             return holder[name]
         except (KeyError, TypeError):
