@@ -96,6 +96,8 @@ VERDICTS: dict[str, tuple[list[dict[str, Any]], PodRef, str]] = {
     "a pending pod with two budgets": ([budget(), budget("other")], pod(phase="Pending"), "allowed"),
     "an unready pod": ([budget(currentHealthy=1, desiredHealthy=2)], pod(ready=False), "blocked"),
     "an unready pod that is not needed": ([budget(currentHealthy=2, desiredHealthy=2)], pod(ready=False), "allowed"),
+    "an unready pod when no healthy pod is required": ([budget(currentHealthy=0, desiredHealthy=0)], pod(ready=False), "blocked"),
+    "an empty apiVersion counts as absent": ([{**budget(selector={}), "apiVersion": ""}], pod(), "blocked"),
     "an unready pod under AlwaysAllow": ([budget(spec={"unhealthyPodEvictionPolicy": "AlwaysAllow"})], pod(ready=False), "allowed"),
     "a ready pod under AlwaysAllow": ([budget(spec={"unhealthyPodEvictionPolicy": "AlwaysAllow"})], pod(), "blocked"),
 }  # fmt: skip
@@ -227,6 +229,21 @@ def test_a_budget_without_a_name_is_refused(world: World) -> None:
     """When something is no budget, it should be refused by name and not become a block."""
     with pytest.raises(ValueError, match="must have a metadata.namespace and a metadata.name"):
         world.index.set({"metadata": {"name": "web"}})
+
+
+def test_budget_of_names_only_a_pdb_that_restricts_the_pod(world) -> None:
+    """When a PDB selects a pod and does not spare it, it should name that PDB and report its allowed disruptions."""
+    world.index.set(budget(allowed=2, currentHealthy=3, desiredHealthy=1))
+    assert world.index.budget_of(pod()) == ("default", "web")
+    assert world.index.budget_of(pod(ready=False)) is None
+    assert [world.index.headroom(("default", name)) for name in ("web", "absent")] == [2, None]
+
+
+def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
+    """When a deleted object has neither a name nor a key, it should keep the PDBs that it knows."""
+    world.index.set(budget())
+    world.index.drop({})
+    assert world.index.verdict(pod()) == "blocked"
 
 
 # ---------------------------------------------------------------- waking up
@@ -473,6 +490,13 @@ def test_unready_pods_are_woken_without_using_a_disruption(world, changed, woken
         world.block(node, pod(f"web-{node}", ready=is_ready))
     world.index.set(changed)
     assert world.take_woken() == woken
+
+
+def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> None:
+    """When a node waits for a PDB that the index has not seen, it should not be woken by a PDB of other pods."""
+    world.block("n1")
+    world.index.set(budget("db", DB, allowed=1))
+    assert world.take_woken() == []
 
 
 # ---------------------------------------------------------------- with evict_node

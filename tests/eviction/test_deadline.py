@@ -156,3 +156,10 @@ def test_the_real_clocks_are_the_default() -> None:
     left = Deadline.since(datetime.now(UTC), 60).remaining()
     assert left is not None
     assert 59 < left <= 60
+
+
+def test_a_timer_that_fires_a_moment_early_finds_the_deadline_expired(clock) -> None:
+    """When less than a microsecond remains, it should count as expired, so that no extra pass is needed."""
+    deadline = Deadline.since(START, 10, now=START, clock=clock)
+    clock.advance(10 - 1e-7)
+    assert deadline.expired

@@ -27,7 +27,7 @@ from eviction import (
 from eviction.send.evict import EvictResult
 from informer import KubeObject
 
-from .evicting import EVICTED, GONE, OVERLOAD, SEVERAL, Clock, FakeApi, Response, by_budget, pod, status
+from .evicting import BUDGET_TEXT, EVICTED, GONE, OVERLOAD, SEVERAL, Clock, FakeApi, Response, by_budget, pod, status
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 K = RefusalKind
@@ -84,7 +84,6 @@ async def test_a_dry_run_asks_without_doing(api: FakeApi) -> None:
         (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "x"), Outcome.REFUSED, K.TRANSIENT),
         (ApiException(status=403, reason="Forbidden"), Outcome.REFUSED, K.FORBIDDEN),
     ],
-    ids=repr,
 )
 async def test_outcomes(api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None) -> None:
     """When the server answers, or does not, it should be one of four outcomes, and never sent twice."""
@@ -451,3 +450,16 @@ async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throt
     assert paused.message == "the API server is overloaded"
     assert "default/web-0" in first.message
     assert repeated.message == first.message
+
+
+@pytest.mark.parametrize(("response", "has_hint"), [(by_budget(), True), (SEVERAL, False), (OVERLOAD, False)])
+async def test_always_allow_is_suggested_only_if_it_would_help(throttle, response, has_hint) -> None:
+    """When an unready pod is rejected, it should suggest AlwaysAllow only if a single PDB is the cause."""
+    result = await evict_node(FakeApi({"web-0": response}), "n1", [pod("web-0", ready=False)], throttle=throttle)
+    assert ("AlwaysAllow" in result.message) is has_hint
+
+
+async def test_the_message_omits_an_unknown_pdb_name(throttle) -> None:
+    """When the server does not name the PDB, it should describe the block without a name."""
+    result = await evict_node(FakeApi({"web-0": status(429, BUDGET_TEXT)}), "n1", [pod("web-0")], throttle=throttle)
+    assert result.message == "n1: 1 pod not evicted: default/web-0 (disruption budget allows no disruption)"

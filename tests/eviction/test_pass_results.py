@@ -247,3 +247,26 @@ def test_a_number_in_place_of_a_requeue_names_the_argument() -> None:
     """When a number is reported, it should raise an error that names the argument and the fix."""
     with pytest.raises(TypeError, match=r"^requeue must be a Requeue or None, not int; .*Requeue\.after\(seconds\)"):
         PassResults().add("a", 30)  # type: ignore[arg-type]  # the mistake under test
+
+
+def test_equal_bounds_give_a_fixed_delay(clock) -> None:
+    """When the floor equals the ceiling, it should return that delay."""
+    results = PassResults(floor=5, ceiling=5, clock=clock)
+    results.add("a", Requeue.NOW)
+    assert results.requeue == Requeue.after(5)
+
+
+def test_a_finished_part_does_not_hide_later_parts(clock) -> None:
+    """When the first part needs no requeue, it should still return the requeue of the second."""
+    results = PassResults(clock=clock)
+    results.add("a", Requeue.DONE)
+    results.add("b", Requeue.after(5))
+    assert results.requeue == Requeue.after(5)
+
+
+def test_a_custom_clock_has_no_tolerance(clock) -> None:
+    """When a clock is given, it should subtract even less than a tenth of a second."""
+    results = PassResults(clock=clock)
+    results.add("a", Requeue.after(1))
+    clock.advance(0.0625)
+    assert results.requeue == Requeue.after(0.9375)

@@ -83,3 +83,25 @@ def test_references_are_not_enough() -> None:
     """When only references are left of the pods, it should say that they do not tell what it needs."""
     with pytest.raises(TypeError, match="shop/a, which does not record the pod's controller"):
         pods_to_evict([PodRef(name="a", namespace="shop", uid="u")])
+
+
+def test_a_skipped_pod_does_not_hide_later_pods() -> None:
+    """When a DaemonSet pod comes first, it should still select the pods after it."""
+    assert [ref.name for ref in pods_to_evict([pod("agent", "DaemonSet"), pod("web")])] == ["web"]
+
+
+def test_a_pod_without_a_status_has_an_unknown_state() -> None:
+    """When a pod has no status, it should have an empty phase, and be neither ready nor unready."""
+    ref = PodRef.of({"metadata": pod("a")["metadata"]})
+    assert (ref.phase, ref.ready) == ("", None)
+
+
+def test_a_dict_in_snake_case_is_read() -> None:
+    """When a pod comes from a client's `to_dict`, it should read the fields under their snake_case names."""
+    assert PodRef.of(pod("a", deletion_timestamp="2026-01-01T00:00:00Z")).terminating
+
+
+def test_a_uid_that_is_not_a_string_counts_as_missing() -> None:
+    """When a pod's uid is a number, it should reject the pod."""
+    with pytest.raises(ValueError, match=r"no metadata\.uid"):
+        PodRef.of(pod("a", uid=7))

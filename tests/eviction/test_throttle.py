@@ -540,12 +540,14 @@ def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
         (refusal(RefusalKind.BUDGET), 30, "interval"),
         (refusal(RefusalKind.BUDGET, 120), 120, "retry-after"),
         (refusal(RefusalKind.BUDGET, 5), 30, "interval"),
+        (refusal(RefusalKind.BUDGET, 30), 30, "interval"),
         (refusal(RefusalKind.BUDGET, 10_000), 300, "retry-after"),
         (refusal(RefusalKind.BUDGET, math.inf), 300, "retry-after"),
         (refusal(RefusalKind.BUDGET, math.nan), 30, "interval"),
         (refusal(RefusalKind.BUDGET, -5), 30, "interval"),
         (refusal(RefusalKind.BUDGET_SYNC_FAILED), 30, "interval"),
         (refusal(RefusalKind.BUDGET_NOT_OBSERVED), 10, "interval"),
+        (refusal(RefusalKind.BUDGET_NOT_OBSERVED, 0), 10, "interval"),
         (refusal(RefusalKind.BUDGET_NOT_OBSERVED, 4), 4, "retry-after"),
         (refusal(RefusalKind.WEBHOOK_WAIT), 30, "interval"),
         (refusal(RefusalKind.CONFLICT), 30, "interval"),
@@ -657,6 +659,22 @@ def test_growth_and_jitter(clock: Clock) -> None:
     assert waits == pytest.approx([15, 45, 75, 75])
 
 
+def test_jitter_scales_with_the_random_number(clock) -> None:
+    """When the random number is a half, it should add half of the largest jitter."""
+    throttle = EvictionThrottle(40, jitter=0.5, clock=clock, rng=lambda: 0.5)
+    block(throttle, "n1")
+    assert denied(throttle, "n1").retry_in == 50
+
+
+def test_the_largest_factor_is_accepted(clock) -> None:
+    """When the factor is exactly 100, it should multiply the second delay by 100."""
+    throttle = EvictionThrottle(1, factor=100, clock=clock)
+    block(throttle, "n1")
+    clock.advance(1)
+    block(throttle, "n1")
+    assert denied(throttle, "n1").retry_in == 100
+
+
 # ---------------------------------------------------------------- overload
 
 
@@ -711,6 +729,35 @@ def test_an_overload_keeps_the_rejection_of_a_key_whose_delay_has_ended(throttle
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 60))
     clock.advance(40)
     assert denied(throttle, "n1") == Denied("n1", "overload", 20, BLOCKED, 40)
+
+
+def test_a_success_from_before_an_overload_keeps_its_backoff(throttle, clock) -> None:
+    """When an attempt that was already in flight succeeds during an overload, it should still double the next pause."""
+    earlier = take(throttle, "n1")
+    block(throttle, "n2", refusal(RefusalKind.OVERLOADED))
+    earlier.succeeded()
+    clock.advance(1)
+    block(throttle, "n2", refusal(RefusalKind.OVERLOADED))
+    assert denied(throttle, "other").retry_in == 2
+
+
+@pytest.mark.parametrize(("kind", "pause"), [(RefusalKind.BUDGET, 1), (RefusalKind.TRANSIENT, 2)])
+def test_only_a_normal_response_resets_the_overload_backoff(throttle, clock, kind, pause) -> None:
+    """When an eviction fails between two overloads, it should reset the backoff only if the server responded normally."""
+    block(throttle, "n1", refusal(RefusalKind.OVERLOADED))
+    clock.advance(1)
+    block(throttle, "n2", refusal(kind))
+    block(throttle, "n1", refusal(RefusalKind.OVERLOADED))
+    assert denied(throttle, "other").retry_in == pause
+
+
+@pytest.mark.parametrize("kind", [RefusalKind.BUDGET, RefusalKind.OVERLOADED])
+def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
+    """When a second rejection asks for exactly the delay that the key already has, it should keep the first reason."""
+    with take(throttle, "n1") as permit:
+        permit.refused(refusal(RefusalKind.TRANSIENT, 30))
+        permit.refused(refusal(kind, 30))
+    assert denied(throttle, "n1").reason == "retry-after"
 
 
 # ---------------------------------------------------------------- release
