@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
+from eviction.decide.arguments import require_method
 from eviction.decide.budget import MIN_GAP, V1, Budget, BudgetKey, Matches, Verdict, spares_unready, unprotected  # noqa: F401 - earlier releases defined these here
 from eviction.decide.pods import FINISHED, PodLike, PodRef, identity, read
 from eviction.decide.refusal import UNANSWERED, Refusal, RefusalKind
@@ -115,6 +116,8 @@ class BudgetIndex:
         probe_every: float | None = None,
         metrics: EvictionMetrics | None = None,
     ) -> None:
+        if probe_every is None:
+            require_method("throttle", throttle, "interval", "an EvictionThrottle")
         self._throttle = throttle
         self._wake = wake
         self._probe_every = throttle.interval if probe_every is None else at_least(0.0, probe_every, "probe_every")

@@ -22,6 +22,7 @@ from typing import Final, Literal
 
 from attrs import field, frozen
 
+from eviction.decide.arguments import require_clock, require_method
 from eviction.decide.requeue import Requeue, soonest
 from eviction.decide.seconds import at_least
 
@@ -83,11 +84,14 @@ class Deadline:
         present = datetime.now(UTC) if now is None else _utc(now, "now")
         if began is None or limit is None or (limit == 0 and zero == "unlimited"):
             return cls(clock=clock)
+        require_clock(clock)
         return cls(min(limit, limit - (present - began).total_seconds()), clock(), clock)
 
     @staticmethod
     def earliest(*deadlines: Deadline) -> Deadline:
         """Return the deadline that expires first, or `Deadline()` if none of them ever expires."""
+        for deadline in deadlines:
+            require_method("each of the deadlines", deadline, "remaining", "a Deadline")
         running = [(left, deadline) for deadline in deadlines if (left := deadline.remaining()) is not None]
         return min(running, key=lambda pair: pair[0])[1] if running else Deadline()
 
@@ -111,7 +115,10 @@ class Deadline:
         left = self._seconds_left()
         if left is None:
             return requeue
-        return soonest(requeue, Requeue(left, deadline_in=left)) if left > 0 else Requeue(0.0, overdue=-left)
+        if left <= 0:
+            return Requeue(0.0, overdue=-left)
+        require_method("requeue", requeue, "after", "a Requeue, such as Requeue.after(seconds)", optional=True)
+        return soonest(requeue, Requeue(left, deadline_in=left))
 
     def _seconds_left(self) -> float | None:
         """Return the seconds until the deadline, which are negative after it, or None if it never expires."""
