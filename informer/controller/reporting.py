@@ -70,7 +70,8 @@ class Reporter:
         sensitive = self.sensitive
         first_race = is_race(error) and writes.history.races == 1
         expected = is_expected(error) or first_race or (isinstance(error, ApiError) and deleted)
-        explained = expected or isinstance(error, ApiError | TerminalError | RunTimeoutError)
+        only_timed_out = isinstance(error, RunTimeoutError) and error.__cause__ is None
+        explained = expected or only_timed_out or isinstance(error, ApiError | TerminalError)
         with_traceback = not explained and not writes.history.has_logged_traceback
         writes.history.has_logged_traceback |= with_traceback
         level = logging.INFO if expected else logging.ERROR
