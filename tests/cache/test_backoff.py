@@ -14,21 +14,21 @@ from informer.cache.backoff import RETRY_AFTER_CAP, Limiter, RetryDelays
 from informer.testing.virtual import run
 
 
-def test_growth() -> None:
+def test_delay_doubles_up_to_30_seconds() -> None:
     """When failures follow each other, the delays should double from 0.8 s to 30 s."""
     backoff = RetryDelays(rng=lambda: 0.0)
     assert [backoff.next() for _ in range(8)] == [0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 30.0, 30.0]
 
 
-def test_jitter() -> None:
-    """When chance is at its highest, each delay should be nearly twice as long."""
+def test_jitter_adds_up_to_the_whole_delay() -> None:
+    """When the random number is high, it should add nearly 100 % of jitter to each delay."""
     backoff = RetryDelays(rng=lambda: 0.75)
     assert [backoff.next() for _ in range(2)] == [pytest.approx(1.4), pytest.approx(2.8)]
 
 
 @given(st.lists(st.floats(0, 1, exclude_max=True), min_size=1, max_size=2000).map(iter), st.data())
-def test_bounds(chances: Iterator[float], data: st.DataObject) -> None:
-    """When anything goes on for any time, each delay should lie within its bounds, and no count should overflow."""
+def test_delay_stays_within_bounds_for_any_number_of_failures(chances: Iterator[float], data: st.DataObject) -> None:
+    """When any number of requests fail, it should keep each delay within its bounds, without overflowing."""
     backoff = RetryDelays(rng=lambda: next(chances, 0.5))
     for step in range(data.draw(st.sampled_from([1, 5, 50, 1200]))):
         low = min(30.0, 0.8 * 2.0 ** min(step, 10))
@@ -36,8 +36,8 @@ def test_bounds(chances: Iterator[float], data: st.DataObject) -> None:
 
 
 @given(st.floats(1000, 1e7), st.floats(0, 1, exclude_max=True))
-def test_a_timer_of_that_length(opened: float, chance: float) -> None:
-    """When a watch has lasted until a timer of `healthy_after` seconds fired, it should have lasted long enough."""
+def test_watch_of_exactly_healthy_after_counts_as_healthy(opened: float, chance: float) -> None:
+    """When a watch lasts exactly `healthy_after` seconds, it should count as healthy despite rounding errors."""
     backoff = RetryDelays(rng=lambda: chance)
     for _ in range(8):
         backoff.next()
@@ -45,7 +45,7 @@ def test_a_timer_of_that_length(opened: float, chance: float) -> None:
 
 
 @given(st.floats(allow_nan=True, allow_infinity=True), st.floats(0, 1, exclude_max=True))
-def test_any_retry_after(seconds: float, chance: float) -> None:
+def test_any_retry_after_gives_a_bounded_delay(seconds: float, chance: float) -> None:
     """When a source hands on any number as Retry-After, the delay should stay finite, positive and bounded."""
     delay = RetryDelays(rng=lambda: chance).next(seconds)
     assert 0.8 <= delay <= RETRY_AFTER_CAP + 1
@@ -53,12 +53,14 @@ def test_any_retry_after(seconds: float, chance: float) -> None:
 
 @pytest.mark.parametrize(("retry_after", "low"), [(7.0, 7.0), (0.1, 0.8), (0.0, 0.8), (299.0, 299.0), (86400.0, 300.0)])
 def test_retry_after_is_a_floor(retry_after: float, low: float) -> None:
-    """When the server asks to wait, the delay should be no shorter than that or our own, at most 5 min, and jittered."""
+    """When the server sends Retry-After, it should wait for that or for the backoff if longer, with jitter, and at most
+    5 min.
+    """
     assert RetryDelays(rng=lambda: 0.0).next(retry_after) == low
     assert RetryDelays(rng=lambda: 0.9).next(retry_after) > low
 
 
-def test_cap_is_said(caplog: pytest.LogCaptureFixture) -> None:
+def test_capped_retry_after_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     """When Retry-After is cut short, a log line should say so; otherwise none."""
     with caplog.at_level(logging.DEBUG):
         RetryDelays().next(300.0)
@@ -83,8 +85,8 @@ def test_cap_is_said(caplog: pytest.LogCaptureFixture) -> None:
         (1, 120.0, 121.0, True),
     ],
 )
-def test_reset(steps: int, retry_after: float | None, lived: float, reset: bool) -> None:
-    """When a watch lived at least 10 s and longer than its own last delay, the sequence should start again, else go on."""
+def test_long_enough_watch_resets_the_backoff(steps: int, retry_after: float | None, lived: float, reset: bool) -> None:
+    """When a watch lasts at least 10 s and longer than the last delay, it should reset the backoff, and otherwise not."""
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(steps):
         backoff.next(retry_after)
@@ -95,8 +97,10 @@ def test_reset(steps: int, retry_after: float | None, lived: float, reset: bool)
 @pytest.mark.parametrize(
     ("seconds", "fail", "resets"), [(12.0, True, [3]), (8.0, False, [4]), (8.0, True, []), (7.0, False, [])]
 )
-def test_short_watches_add_up(seconds: float, fail: bool, resets: list[int]) -> None:
-    """When watches add up to the last delay, with 10 s since the last failure, it should reset, in every outage."""
+def test_short_watches_add_up_to_reset_the_backoff(seconds: float, fail: bool, resets: list[int]) -> None:
+    """When short watches together outlast the last delay, with 10 s since the last failure, it should reset the
+    backoff.
+    """
     backoff = RetryDelays(rng=lambda: 0.0)
     for _ in range(2 if resets else 1):
         for _ in range(8):
@@ -125,8 +129,8 @@ def test_an_outage_has_about_one_attempt_a_minute() -> None:
 # ---------------------------------------------------------------------- the limiter
 
 
-async def test_burst_then_period() -> None:
-    """When starts are asked for all the time, five should go at once and then one every 6 s."""
+async def test_rate_limit_allows_a_burst_of_five_then_one_per_period() -> None:
+    """When requests arrive continuously, it should allow five at once, and then one every 6 s."""
     limiter, time = Limiter(), asyncio.get_running_loop().time
     begin = time()
     starts = []
@@ -136,8 +140,8 @@ async def test_burst_then_period() -> None:
     assert starts == [0, 0, 0, 0, 0, 6, 12, 18, 24]
 
 
-async def test_credit_is_bounded() -> None:
-    """When nothing was asked for an hour, there should be credit for one burst and no more."""
+async def test_idle_rate_limiter_saves_only_one_burst() -> None:
+    """When no request was sent for an hour, it should allow one burst and no more."""
     limiter, time = Limiter(), asyncio.get_running_loop().time
     for _ in range(5):
         await limiter.wait()
@@ -148,8 +152,8 @@ async def test_credit_is_bounded() -> None:
     assert time() - begin == 12
 
 
-async def test_waiting_together() -> None:
-    """When several wait at once, they should be let go one after the other."""
+async def test_concurrent_waiters_are_released_one_by_one() -> None:
+    """When several callers wait for the rate limiter, it should release one per period."""
     limiter, time = Limiter(burst=1), asyncio.get_running_loop().time
     begin = time()
     starts = []
@@ -169,8 +173,8 @@ async def test_waiting_together() -> None:
     period=st.floats(0.1, 20),
     pauses=st.lists(st.one_of(st.just(0.0), st.floats(0, 40)), max_size=30),
 )
-def test_never_more_than_promised(burst: int, period: float, pauses: list[float]) -> None:
-    """When starts come in any rhythm, no stretch of time should see more than burst + elapsed/period of them."""
+def test_rate_limit_holds_for_any_timing(burst: int, period: float, pauses: list[float]) -> None:
+    """When requests arrive at any times, it should allow at most burst + elapsed/period of them in any interval."""
 
     async def main() -> None:
         limiter, time = Limiter(burst=burst, period=period), asyncio.get_running_loop().time

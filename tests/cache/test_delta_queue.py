@@ -70,8 +70,8 @@ STEPS = st.lists(
 
 @given(STEPS, st.integers(1, 4), st.booleans())
 def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sync: bool):
-    """When changes of any kind wait and are merged at any time, a handler should be told only what fits what it knows, and
-    end up knowing what the store has; as one whose changes are never merged.
+    """When queued changes are merged at any time, it should give the handler a consistent sequence that ends at the
+    store's state.
     """
 
     async def main() -> None:
@@ -117,10 +117,8 @@ def test_merging_keeps_handlers_in_step(steps: list, max_backlog: int, before_sy
 
 
 @given(st.lists(CHANGES, min_size=1, max_size=60), st.integers(1, 5))
-def test_merging_bounds_what_waits(changes: list, max_backlog: int):
-    """When merging happens, at most one delete and then one other change of each key should be left, and what waits should
-    never be more than twice what merging can leave, or `max_backlog`.
-    """
+def test_merging_bounds_the_backlog(changes: list, max_backlog: int):
+    """When changes are merged, it should leave at most a delete and one other change per key, which bounds the backlog."""
 
     async def main() -> None:
         world = World()
@@ -185,8 +183,8 @@ NEXT, NEXT_BAD = good(obj("a", 7, "next")), bad(obj("a", 8, "next"))
         ([A_BAD], [A2, bad(obj("a", 5)), gone(obj("a"))], []),
     ],
 )
-async def test_merged(known: list, pending: list, left: list):
-    """When changes of one object wait, merging should leave what the handler needs to stay in step."""
+async def test_merging_leaves_the_net_change_of_an_object(known: list, pending: list, left: list):
+    """When several changes of one object are queued, it should merge them into their net effect."""
     bench = Bench()
     await bench.relist()
     queue: DeltaQueue[KubeObject] = DeltaQueue(HUGE)
@@ -199,7 +197,7 @@ async def test_merged(known: list, pending: list, left: list):
 
 
 async def test_no_merging_up_to_the_limit():
-    """When no more than `max_backlog` changes wait, every single one should be told."""
+    """When at most `max_backlog` changes are queued, it should deliver each of them."""
     bench = Bench()
     await bench.relist()
     saved: list[int] = []
@@ -210,8 +208,10 @@ async def test_no_merging_up_to_the_limit():
     assert (bench.told(queue), saved) == ([("add", "a 4")], [3])
 
 
-async def test_an_object_that_always_changes_is_not_put_off():
-    """When one object changes all the time, merging should keep its place, or a slow handler would never hear of it."""
+async def test_merged_change_keeps_its_place_in_the_queue():
+    """When an object changes constantly, it should keep its place in the queue, so that a slow handler still receives
+    it.
+    """
     bench = Bench()
     await bench.relist()
     queue: DeltaQueue[KubeObject] = DeltaQueue(2)
@@ -222,8 +222,10 @@ async def test_an_object_that_always_changes_is_not_put_off():
     assert [name for _, name in bench.told(queue)] == ["a 8", "b 8", "c 8"]
 
 
-async def test_the_mark_of_the_initial_objects_keeps_its_place():
-    """When changes are merged before the initial objects are told, what came later should not put off `has_synced`."""
+async def test_merging_does_not_delay_has_synced():
+    """When changes are merged before the initial objects are delivered, it should not let later changes delay
+    `has_synced`.
+    """
     bench = Bench()
     await bench.relist(A1, B1)
     queue: DeltaQueue[KubeObject] = DeltaQueue(1)
@@ -235,7 +237,7 @@ async def test_the_mark_of_the_initial_objects_keeps_its_place():
     assert told == [("add", "a 8", "initial"), ("add", "b 1", "initial"), None, ("add", "c 8")]
 
 
-async def test_the_limit_comes_back_after_a_large_beginning():
+async def test_max_backlog_applies_again_after_a_large_initial_list():
     """When a handler has caught up after many initial objects, merging should begin at `max_backlog` again."""
     bench = Bench()
     await bench.relist(*(good(obj(f"o{n}")) for n in range(100)))
@@ -247,8 +249,10 @@ async def test_the_limit_comes_back_after_a_large_beginning():
         assert len(queue) <= 11
 
 
-async def test_snapshot():
-    """When a handler joins late, every object should come first, then every withheld one, then the mark."""
+async def test_late_handler_receives_a_snapshot_before_it_syncs():
+    """When a handler is added late, it should receive the valid objects, then the quarantined ones, and then count as
+    synced.
+    """
     bench = Bench()
     await bench.relist(bad(obj("x")), A1, B1)
     queue = bench.join()
@@ -262,8 +266,10 @@ async def test_snapshot():
     assert not len(queue)
 
 
-async def test_first_sync():
-    """When a handler was there before the sync, its first objects should be initial ones, and later ones not."""
+async def test_only_objects_of_the_first_list_are_initial():
+    """When a handler is added before the sync, it should mark the adds of the first list as initial, and later ones
+    not.
+    """
     bench = Bench()
     await bench.relist(A1, bad(obj("x")))
     entries = [*bench.queue.take()]
@@ -276,9 +282,9 @@ async def test_first_sync():
     assert bench.told() == [("add", "b 1")]
 
 
-async def test_list_of_many_changes():
-    """When a list changes more objects than `max_backlog` and nothing else waits, there should be nothing to merge; when
-    another follows before any is told, each object should wait once.
+async def test_large_list_is_merged_only_with_a_second_list():
+    """When a list has more changes than `max_backlog`, it should merge them only if another list follows before
+    delivery.
     """
     bench = Bench(max_backlog=2)
     merges: list[int] = []
@@ -303,8 +309,8 @@ async def test_list_of_many_changes():
     assert merges == [7, 2]
 
 
-async def test_waiting():
-    """When something arrives, who waits should wake; when it is closed, wait should say so, for ever."""
+async def test_wait_ends_on_a_change_or_on_close():
+    """When a change is queued, it should wake the waiter, and once the queue is closed, `wait` should return False."""
     queue: DeltaQueue[KubeObject] = DeltaQueue(10)
     waiting = asyncio.create_task(queue.wait())
     await asyncio.sleep(1)
@@ -322,8 +328,8 @@ async def test_waiting():
     assert await queue.wait() is False
 
 
-async def test_iterate():
-    """When a queue is closed, iterating should end; with the cause when there is one."""
+async def test_closing_the_queue_ends_the_iteration():
+    """When the queue is closed, it should end the iteration, with an error if it was closed because of one."""
     bench = Bench()
     await bench.relist(A1)
     changes = ChangeIterator(bench.queue, lambda: None)

@@ -52,7 +52,7 @@ class Pause:
             assert self.release.wait(SECONDS)
 
 
-async def test_switches(informer, add_handler, monkeypatch):
+async def test_pending_changes_go_to_the_thread_in_one_batch(informer, add_handler, monkeypatch):
     """When many changes are pending, it should hand a batch to the thread once, and count each change until its end."""
     jobs, backlogs, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
@@ -64,7 +64,7 @@ async def test_switches(informer, add_handler, monkeypatch):
 
 
 @pytest.mark.parametrize("inherits_context", [True, False])
-async def test_a_removal_by_a_woken_task(informer, inherits_context):
+async def test_removal_by_a_woken_task_prevents_further_calls(informer, inherits_context):
     """When the third call wakes a task that removes the handler, it should be the last call."""
     loop, calls, enough = asyncio.get_running_loop(), [], asyncio.Event()
 
@@ -82,7 +82,7 @@ async def test_a_removal_by_a_woken_task(informer, inherits_context):
         assert calls == NAMES[:3]
 
 
-async def test_a_removal_that_is_handed_to_the_loop(informer):
+async def test_removal_scheduled_on_the_loop_prevents_further_calls(informer):
     """When a call schedules the handler's removal on the loop without waiting for it, it should be the last call."""
     loop, calls = asyncio.get_running_loop(), []
 
@@ -95,7 +95,7 @@ async def test_a_removal_that_is_handed_to_the_loop(informer):
     assert calls == ["n000"]
 
 
-async def test_sync_in_the_middle(informer, fake, add_handler):
+async def test_handler_syncs_in_the_middle_of_a_batch(informer, fake, add_handler):
     """When later changes are queued behind the initial ones, it should have synced before it receives them."""
     pause, synced = Pause("n100"), []
     handler = add_handler(informer, on_add=pause, on_delete=lambda _: synced.append(handler.has_synced))
@@ -107,7 +107,7 @@ async def test_sync_in_the_middle(informer, fake, add_handler):
     assert synced == [True]
 
 
-async def test_errors_in_a_batch(informer, caplog, add_handler):
+async def test_error_does_not_abort_the_batch(informer, caplog, add_handler):
     """When a call in the middle of a batch raises, it should log that call's key and make all remaining calls."""
     changes = []
     handler = add_handler(informer, on_add=lambda obj: 1 / (obj.name != "n100"), on_change=changes.append, name="h")
@@ -117,7 +117,7 @@ async def test_errors_in_a_batch(informer, caplog, add_handler):
 
 
 @pytest.mark.parametrize("end", ["remove", "stop"])
-async def test_end_in_a_batch(fake, end, add_handler):
+async def test_removal_or_stop_ends_the_batch(fake, end, add_handler):
     """When the handler is removed or the informer stops in the middle of a batch, it should make no further call."""
     pause = Pause("n100")
     async with SharedInformer(fake) as informer:
@@ -135,7 +135,7 @@ async def test_end_in_a_batch(fake, end, add_handler):
     assert handler.call is None
 
 
-async def test_cancelled_by_other_code(informer, caplog, add_handler):
+async def test_outside_cancellation_loses_no_change(informer, caplog, add_handler):
     """When other code cancels the handler's task in a batch, it should log that, and deliver every change once."""
     pause = Pause("n100")
     handler = add_handler(informer, on_add=pause, name="h")
@@ -149,7 +149,7 @@ async def test_cancelled_by_other_code(informer, caplog, add_handler):
     assert pause.calls == NAMES
 
 
-async def test_merging_in_a_batch(informer, fake, add_handler):
+async def test_changes_are_merged_during_a_batch(informer, fake, add_handler):
     """When objects change while their adds wait in a running batch, it should merge those adds too."""
     pause, changes = Pause("n000"), []
     handler = add_handler(informer, on_add=pause, on_change=changes.append)
@@ -164,7 +164,7 @@ async def test_merging_in_a_batch(informer, fake, add_handler):
     assert changes[1].object["spec"]["n"] > 0
 
 
-async def test_context_variables(informer, add_handler):
+async def test_context_variables_do_not_leak_between_calls(informer, add_handler):
     """When a call sets a context variable, it should not be set in the next call."""
     variable, seen = ContextVar("variable", default=None), []
     await add_handler(informer, on_add=lambda obj: seen.append(variable.get()) or variable.set(obj)).wait_for_sync()
@@ -172,7 +172,7 @@ async def test_context_variables(informer, add_handler):
 
 
 @pytest.mark.real_time
-async def test_order_while_merging(add_handler):
+async def test_concurrent_merging_keeps_the_order_per_object(add_handler):
     """When the loop merges the queue while the thread takes from it, it should keep each object's changes in order."""
     fake, known, wrong = source(*NAMES[:20]), {}, []
 

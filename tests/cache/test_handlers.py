@@ -67,8 +67,8 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
-async def test_calls(informer: SharedInformer, fake: FakeListerWatcher, form):
-    """When objects come, change, turn bad, recover and go, each function should be called in order, in every form."""
+async def test_callbacks_follow_the_lifecycle_of_an_object(informer: SharedInformer, fake: FakeListerWatcher, form):
+    """When objects are added, updated, quarantined, fixed and deleted, it should call the matching callbacks in order."""
     calls: list = []
     handler = informer.add_handler(**form(record(calls)))
     await settle()
@@ -92,7 +92,9 @@ async def test_calls(informer: SharedInformer, fake: FakeListerWatcher, form):
 
 
 async def test_functions_are_optional(informer: SharedInformer, fake: FakeListerWatcher):
-    """When a handler has only some functions, the other changes should pass it by; `on_change` hears all, after them."""
+    """When a handler has only some callbacks, it should skip the other changes, and call `on_change` last for every
+    change.
+    """
     adds, everything = [], []
     informer.add_handler(on_add=lambda new: adds.append(new.name))
     informer.add_handler(
@@ -114,14 +116,14 @@ async def test_functions_are_optional(informer: SharedInformer, fake: FakeLister
         ({"on_add": functools.partial(asyncio.sleep, 1), "in_thread": True}, "in_thread"),
     ],
 )
-async def test_refused(informer: SharedInformer, functions: dict, message: str):
-    """When a handler has no function, or a coroutine function for a thread, it should be refused with TypeError."""
+async def test_unusable_handler_raises_type_error(informer: SharedInformer, functions: dict, message: str):
+    """When a handler has no callback, or combines a coroutine function with `in_thread`, it should raise TypeError."""
     with pytest.raises(TypeError, match=message):
         informer.add_handler(**functions)
 
 
-async def test_callable_object_with_a_coroutine_function(informer: SharedInformer):
-    """When an object's `__call__` is a coroutine function, it should be awaited, and refused for a thread."""
+async def test_async_callable_object_is_awaited(informer: SharedInformer):
+    """When a handler's `__call__` is a coroutine function, it should await the call, and reject `in_thread`."""
     calls = []
 
     class Callback:
@@ -137,7 +139,7 @@ async def test_callable_object_with_a_coroutine_function(informer: SharedInforme
     assert calls == ["a", "b"]
 
 
-async def test_a_thread_that_returns_a_coroutine(informer: SharedInformer):
+async def test_coroutine_returned_from_a_thread_is_awaited(informer: SharedInformer):
     """When a function in a thread returns something to await, it should be awaited on the loop, not lost."""
     calls = []
 
@@ -149,7 +151,7 @@ async def test_a_thread_that_returns_a_coroutine(informer: SharedInformer):
     assert calls == ["a", "b"]
 
 
-async def test_in_thread_is_one_thread_of_its_own(informer: SharedInformer, fake: FakeListerWatcher):
+async def test_in_thread_uses_one_dedicated_thread(informer: SharedInformer, fake: FakeListerWatcher):
     """When a handler runs in a thread, it should be one and the same for all its calls, and not the loop's."""
     threads = []
     handler = informer.add_handler(on_change=lambda _: threads.append(threading.current_thread()), in_thread=True)
@@ -186,7 +188,7 @@ def raising(error: BaseException):
         ExceptionGroup("g", [ValueError()]),
     ],
 )
-async def test_raising(
+async def test_handler_exception_is_logged_and_delivery_continues(
     informer: SharedInformer, fake: FakeListerWatcher, form, error, caplog: pytest.LogCaptureFixture
 ):
     """When a handler raises, it should be logged with traceback, change and key, and it and the others should go on."""
@@ -211,7 +213,7 @@ async def test_raising(
     assert informer.health.state == "live"
 
 
-async def test_cancelling_itself(informer: SharedInformer, fake: FakeListerWatcher):
+async def test_handler_that_cancels_its_task_gets_the_next_change(informer: SharedInformer, fake: FakeListerWatcher):
     """When a handler cancels the task it runs in, it should be an ordinary failure: it is called for the next change."""
     calls = []
 
@@ -232,7 +234,7 @@ async def test_cancelling_itself(informer: SharedInformer, fake: FakeListerWatch
 
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 @pytest.mark.parametrize("error", [SystemExit(3), KeyboardInterrupt()])
-def test_not_an_ordinary_failure(form, error: BaseException, caplog: pytest.LogCaptureFixture):
+def test_system_exit_in_a_handler_ends_the_program(form, error: BaseException, caplog: pytest.LogCaptureFixture):
     """When a handler raises SystemExit or KeyboardInterrupt, it should end the program and not be logged and passed over."""
 
     async def main() -> None:
@@ -250,8 +252,10 @@ class Fatal(BaseException):
     pass
 
 
-async def test_base_exception(fake: FakeListerWatcher):
-    """When a handler raises what is no Exception, the informer should end with it, though other handlers are in a call."""
+async def test_base_exception_in_a_handler_stops_the_informer(fake: FakeListerWatcher):
+    """When a handler raises a BaseException, it should stop the informer with it, even while other handlers are
+    running.
+    """
     started = []
 
     async def hang(_: KubeObject) -> None:
@@ -275,8 +279,8 @@ async def test_base_exception(fake: FakeListerWatcher):
 
 
 @pytest.mark.parametrize("form", ["coroutine", "thread"])
-async def test_hanging(fake: FakeListerWatcher, form: str):
-    """When a handler hangs, nobody else should wait: not the store, not the other handlers, and not the end."""
+async def test_hanging_handler_blocks_nothing_else(fake: FakeListerWatcher, form: str):
+    """When a handler hangs, it should block neither the store, nor the other handlers, nor the shutdown."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualTimeLoop)
     loop.wait_for_threads = False
@@ -317,8 +321,8 @@ async def test_hanging(fake: FakeListerWatcher, form: str):
 
 
 @pytest.mark.parametrize("how", ["swallows", "raises another"])
-async def test_cancellation_by_the_end_is_not_swallowed(fake: FakeListerWatcher, how: str):
-    """When a handler catches the cancellation by the end, or raises something else instead, the informer should end."""
+async def test_informer_stops_although_a_handler_catches_the_cancellation(fake: FakeListerWatcher, how: str):
+    """When a handler catches its cancellation at shutdown, or raises another error, it should still stop the informer."""
     calls = []
 
     async def stubborn(new: KubeObject) -> None:
@@ -374,7 +378,7 @@ async def test_remove_waits_for_the_last_call(informer: SharedInformer, fake: Fa
     assert informer.backlog == 0
 
 
-async def test_remove_from_inside(informer: SharedInformer, fake: FakeListerWatcher):
+async def test_handler_can_remove_itself(informer: SharedInformer, fake: FakeListerWatcher):
     """When a handler removes itself in a call, it should return at once, and that call is the last."""
     calls = []
 
@@ -390,7 +394,7 @@ async def test_remove_from_inside(informer: SharedInformer, fake: FakeListerWatc
     assert calls == ["a", "removed"]
 
 
-async def test_remove_before_start(fake: FakeListerWatcher):
+async def test_handler_removed_before_the_start_is_never_called(fake: FakeListerWatcher):
     """When a handler is removed before the informer starts, it should never be called."""
     calls: list = []
     informer = SharedInformer(fake)
@@ -401,7 +405,7 @@ async def test_remove_before_start(fake: FakeListerWatcher):
     assert calls == []
 
 
-async def test_remove_an_idle_one_ends_its_task(informer: SharedInformer):
+async def test_removing_an_idle_handler_ends_its_task(informer: SharedInformer):
     """When an idle handler is removed, its task should be gone."""
     handler = informer.add_handler(on_add=print, name="idle-one")
     await settle()
@@ -414,9 +418,9 @@ async def test_remove_an_idle_one_ends_its_task(informer: SharedInformer):
 
 
 @pytest.mark.parametrize("when", ["before the start", "before the sync", "after the sync"])
-async def test_joining(when: str):
-    """When a handler joins, at any time, it should hear of every object once, as initial, then of the bad ones, and then
-    be synced.
+async def test_new_handler_receives_every_object_once(when: str):
+    """When a handler is added at any time, it should receive each object once as initial, then the quarantined ones,
+    and sync.
     """
     fake = source("a", "b")
     fake.create("bad", {"timeout": "1"})
@@ -449,8 +453,8 @@ async def test_joining(when: str):
             assert told == ["add", "add", "quarantined"]
 
 
-async def test_joining_an_empty_cache():
-    """When there is nothing, a handler should be synced without a call."""
+async def test_handler_of_an_empty_cache_syncs_without_a_call():
+    """When the cache is empty, it should mark a new handler as synced without calling it."""
     async with SharedInformer(source()) as informer:
         early = informer.add_handler(on_add=print)
         await informer.wait_for_sync(timeout=10)
@@ -460,8 +464,8 @@ async def test_joining_an_empty_cache():
         assert late.has_synced
 
 
-async def test_no_gap_and_no_duplicate(fake: FakeListerWatcher):
-    """When handlers join while everything changes, each should be told of every object exactly once, and of every change."""
+async def test_handler_added_during_changes_misses_and_repeats_nothing(fake: FakeListerWatcher):
+    """When handlers are added while objects change, it should give each one every object once, and every later change."""
     replays = []
     async with SharedInformer(degraded(fake)) as informer:
         for number in range(60):
@@ -481,8 +485,8 @@ async def test_no_gap_and_no_duplicate(fake: FakeListerWatcher):
             replay.agrees({key: item.object.raw for key, item in state.items.items()}, set(state.quarantined))
 
 
-async def test_after_the_end(fake: FakeListerWatcher):
-    """When the informer has ended, a handler should be refused."""
+async def test_stopped_informer_rejects_new_handlers(fake: FakeListerWatcher):
+    """When the informer has stopped, it should reject a new handler."""
     async with SharedInformer(fake) as informer:
         pass
     with pytest.raises(InformerError, match="ended"):
@@ -505,7 +509,7 @@ async def test_handlers_read_the_new_store(informer: SharedInformer, fake: FakeL
     assert seen == [True, False]
 
 
-def test_names():
+def test_handler_is_named_after_its_first_callback():
     """When no name is given, a handler should be named after its first function."""
     informer = SharedInformer(source())
     assert informer.add_handler(on_add=print).name == "print"
@@ -516,8 +520,10 @@ def test_names():
 # ---------------------------------------------------------------------- waiting for the initial objects
 
 
-async def test_waiting_for_a_handler() -> None:
-    """When a handler has heard of all that was there, and not before, waiting for it should return."""
+async def test_wait_for_sync_returns_after_the_initial_objects() -> None:
+    """When a caller waits for a handler to sync, it should return only after the handler has received all initial
+    objects.
+    """
     fake = source()
     for name in "abc":
         fake.create(name)
@@ -539,8 +545,8 @@ async def test_waiting_for_a_handler() -> None:
 
 
 @pytest.mark.parametrize("how", ["removed", "the informer ends"])
-async def test_waiting_for_a_handler_in_vain(how: str) -> None:
-    """When a handler will never hear of all, whoever waits for it should be told, not left hanging."""
+async def test_wait_for_sync_raises_if_the_handler_can_never_sync(how: str) -> None:
+    """When a handler can no longer sync, it should raise an error in a caller that waits for it, instead of hanging."""
     fake = source()
     fake.create("a")
     gate = asyncio.Event()
@@ -561,7 +567,7 @@ async def test_waiting_for_a_handler_in_vain(how: str) -> None:
 
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
 @pytest.mark.parametrize("how", ["await", "gather", "in a thread"])
-async def test_handlers_that_remove_each_other(fake: FakeListerWatcher, count: int, how: str) -> None:
+async def test_handlers_that_remove_each_other_do_not_deadlock(fake: FakeListerWatcher, count: int, how: str) -> None:
     """When handlers remove each other in a circle, whether directly, from a task of the call or from a thread, all calls should
     return, and none be called again.
     """
@@ -604,8 +610,8 @@ async def test_handlers_that_remove_each_other(fake: FakeListerWatcher, count: i
         assert sorted(calls) == sorted(returned) == list(range(count))
 
 
-async def test_remove_later_from_a_task_of_a_call(informer: SharedInformer) -> None:
-    """When a task that a call started removes the handler after that call, it should wait for the last call as anybody does."""
+async def test_removal_from_a_spawned_task_waits_for_the_running_call(informer: SharedInformer) -> None:
+    """When a task that an earlier call started removes the handler, it should wait for the call that is running now."""
     calls, removed = [], []
 
     async def remove_soon() -> None:
@@ -627,7 +633,9 @@ async def test_remove_later_from_a_task_of_a_call(informer: SharedInformer) -> N
     assert removed == [calls[1]]
 
 
-async def test_waiting_for_its_own_sync(informer: SharedInformer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_handler_that_waits_for_its_own_sync_gets_an_error(
+    informer: SharedInformer, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a handler waits in a call for its own sync, that should be an error and not a wait for ever."""
 
     async def on_add(_: KubeObject) -> None:
@@ -644,8 +652,8 @@ async def test_waiting_for_its_own_sync(informer: SharedInformer, caplog: pytest
 
 @pytest.mark.parametrize("form", ["plain", "coroutine function"])
 async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: str, caplog) -> None:
-    """When a call returns a task it has started, the next call should not wait for it, its failure be logged with the key, and
-    nobody need hold it.
+    """When a handler returns a task, it should not wait for that task, but keep it alive and log its failure with the
+    key.
     """
     done = []
 
@@ -675,8 +683,8 @@ async def test_a_returned_task_is_not_awaited(informer: SharedInformer, form: st
 # ---------------------------------------------------------------------- what is logged of many failures
 
 
-async def test_one_traceback_for_a_cause(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler fails for 1,000 objects, there should be one traceback for each cause, then the 10th, 100th and 1,000th."""
+async def test_repeated_failure_logs_one_traceback(caplog: pytest.LogCaptureFixture) -> None:
+    """When a handler fails for 1,000 objects, it should log one traceback per cause, and a count at 10, 100 and 1,000."""
     fake = source(*(f"o{number}" for number in range(1000)))
 
     def on_add(new: KubeObject) -> None:
@@ -698,7 +706,7 @@ async def test_one_traceback_for_a_cause(caplog: pytest.LogCaptureFixture) -> No
 
 @pytest.mark.parametrize("where", ["handler", "task", "index"])
 async def test_a_secret_is_not_logged(where: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function of the user fails over a Secret, the log should say where, and not with what text."""
+    """When a callback raises an error for a Secret, it should log the error's location but not its message."""
     fake = source(resource=Resource("", "v1", "secrets", kind="Secret"))
     fake.create("a", {"password": "planted"})
 
@@ -756,8 +764,8 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if "busy with one call" in record.getMessage()]
 
 
-async def test_a_handler_that_hangs(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler does not come back, it should be named after a minute, then ever more rarely, with what waits for it."""
+async def test_hanging_handler_is_logged_with_its_backlog(caplog: pytest.LogCaptureFixture) -> None:
+    """When a handler hangs, it should log its name and backlog after a minute, and then at growing intervals."""
     caplog.set_level(logging.WARNING)
     gate = asyncio.Event()
 
@@ -785,7 +793,7 @@ async def test_a_handler_that_hangs(caplog: pytest.LogCaptureFixture) -> None:
         assert len(lines(caplog)) == 4
 
 
-async def test_a_handler_that_is_only_slow(caplog: pytest.LogCaptureFixture) -> None:
+async def test_slow_handler_is_not_logged_as_hanging(caplog: pytest.LogCaptureFixture) -> None:
     """When each of many calls takes less than a minute, it should log nothing."""
     caplog.set_level(logging.WARNING)
     fake = FakeListerWatcher(WIDGETS)
@@ -802,8 +810,8 @@ async def test_a_handler_that_is_only_slow(caplog: pytest.LogCaptureFixture) -> 
     assert lines(caplog) == []
 
 
-async def test_a_handler_that_goes_on_after_the_end(caplog: pytest.LogCaptureFixture) -> None:
-    """When a handler suppresses its cancellation, it should be named, since the informer waits for it; a quick one should not."""
+async def test_handler_that_ignores_cancellation_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """When a handler delays the shutdown by suppressing its cancellation, it should log that handler's name."""
     finished = asyncio.Event()
 
     async def deaf(_: Any) -> None:
@@ -831,8 +839,10 @@ async def test_a_handler_that_goes_on_after_the_end(caplog: pytest.LogCaptureFix
 
 
 @pytest.mark.real_time
-async def test_a_thread_that_hangs(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a handler hangs in its thread, it should be named as well."""
+async def test_handler_that_hangs_in_a_thread_is_logged(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a handler hangs in its thread, it should log a warning."""
     monkeypatch.setattr("informer.cache.handlers.SLOW_CALL_SECONDS", 0.01)
     gate = threading.Event()
 

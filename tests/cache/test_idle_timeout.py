@@ -43,22 +43,26 @@ async def _watch(
         ([60, 120, 180, 240, 440], [], 650),  # what was learnt is kept
     ],
 )
-async def test_pace(bookmarks: list[float], events: list[float], ends: float | None) -> None:
-    """When three bookmarks came at a steady pace, missing three should end it; otherwise any silence is allowed."""
+async def test_three_missed_bookmarks_end_the_watch(
+    bookmarks: list[float], events: list[float], ends: float | None
+) -> None:
+    """When bookmarks arrived regularly and three are missed, it should end the watch; without that pattern it should
+    wait.
+    """
     lived, idle = await _watch(bookmarks, events)
     assert lived == pytest.approx(2000 if ends is None else ends)
     assert idle.cutoff is (None if ends is None else Cutoff.DEAD)
 
 
-async def test_late_bookmarks_do_not_end_it() -> None:
-    """When two bookmarks are missing and the third comes, it should go on."""
+async def test_two_missed_bookmarks_do_not_end_the_watch() -> None:
+    """When two bookmarks are missed and the third arrives, it should keep the watch open."""
     lived, idle = await _watch([60, 120, 180, 360, 540, 700], until=800)
     assert lived == pytest.approx(800)
     assert idle.cutoff is None
 
 
-async def test_allow() -> None:
-    """When a limit is set from outside, silence should be measured from what was heard last, and infinity should lift it."""
+async def test_silence_limit_counts_from_the_last_activity() -> None:
+    """When a limit on silence is set, it should count from the last activity, and infinity should remove the limit."""
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -75,8 +79,8 @@ async def test_allow() -> None:
     assert idle.cutoff is None
 
 
-async def test_interrupt() -> None:
-    """When it is interrupted, the body should end at once, as often as it is asked for."""
+async def test_interrupt_ends_the_block_at_once() -> None:
+    """When `interrupt` is called, even repeatedly, it should end the `async with` block at once."""
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -87,8 +91,8 @@ async def test_interrupt() -> None:
     assert idle.cutoff is Cutoff.INTERRUPTED
 
 
-async def test_interrupt_at_a_set_time() -> None:
-    """When a time is set, the body should end then; a later setting should take the place of an earlier one."""
+async def test_scheduled_interrupt_replaces_an_earlier_one() -> None:
+    """When an interrupt is scheduled, it should end the block at that time, unless it is rescheduled."""
     loop = asyncio.get_running_loop()
     begin = loop.time()
     async with IdleTimeout() as idle:
@@ -103,8 +107,8 @@ async def test_interrupt_at_a_set_time() -> None:
     assert idle.cutoff is None
 
 
-async def test_errors_pass() -> None:
-    """When the body raises, it should come out as it is, a TimeoutError of its own included."""
+async def test_errors_of_the_block_propagate() -> None:
+    """When the block raises an error, even a TimeoutError, it should propagate unchanged."""
     for error in (ValueError("x"), TimeoutError("mine")):
         with pytest.raises(type(error), match=str(error)):
             async with IdleTimeout() as idle:
@@ -112,7 +116,7 @@ async def test_errors_pass() -> None:
                 raise error
 
 
-async def test_cancellation_passes() -> None:
+async def test_outside_cancellation_propagates() -> None:
     """When the task is cancelled from outside, even in the moment of an interrupt, it should stay cancelled."""
 
     async def body(idles: list[IdleTimeout]) -> None:
@@ -132,7 +136,7 @@ async def test_cancellation_passes() -> None:
 
 
 async def test_no_timer_is_left() -> None:
-    """When the body has ended, nothing should happen any more."""
+    """When the block has ended, it should not fire its timeout afterwards."""
     async with IdleTimeout() as idle:
         idle.allow(10)
     await asyncio.sleep(100)

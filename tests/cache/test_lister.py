@@ -48,7 +48,7 @@ async def filled() -> tuple[Bench, Lister[KubeObject]]:
 
 
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
-async def test_before_the_sync(read):
+async def test_reads_before_the_sync_raise_not_synced_error(read):
     """When the cache is not synced, every read should raise NotSyncedError and name the resource; after it, none."""
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
@@ -60,8 +60,10 @@ async def test_before_the_sync(read):
     read(lister)
 
 
-async def test_get():
-    """When an object is there, get should return the stored one; when absent or unreadable, say which."""
+async def test_get_tells_missing_from_quarantined_objects():
+    """When `get` is called, it should return the cached object, or raise different errors for a missing and a
+    quarantined one.
+    """
     bench, lister = await filled()
     assert lister.get("a", namespace="n1") is bench.cache.state.items["n1/a"].object
     with pytest.raises(NotFoundError, match="n1/none") as absent:
@@ -88,7 +90,7 @@ async def test_get():
         ({"label_selector": "app in (db, other)"}, ["b"]),
     ],
 )
-async def test_list(scope: dict, found: list[str]):
+async def test_list_filters_by_namespace_and_selector(scope: dict, found: list[str]):
     """When a namespace or a selector is given, list should return the objects in it."""
     _, lister = await filled()
     assert names(lister.list(**scope)) == found
@@ -108,8 +110,8 @@ async def test_list(scope: dict, found: list[str]):
         ({"namespace": "n1", "label_selector": "app=db"}, []),
     ],
 )
-async def test_incomplete(scope: dict, keys: list[str]):
-    """When something in scope is withheld, it should be named by `withheld`, and refuse `require_complete`."""
+async def test_quarantined_object_in_scope_fails_require_complete(scope: dict, keys: list[str]):
+    """When a quarantined object matches a read, it should appear in `withheld`, and make `require_complete` raise."""
     _, lister = await filled()
     assert [entry.key for entry in lister.withheld(**scope)] == keys
     if keys:
@@ -120,8 +122,8 @@ async def test_incomplete(scope: dict, keys: list[str]):
         assert lister.list(**scope, require_complete=True) == lister.list(**scope)
 
 
-async def test_many_withheld():
-    """When many objects are withheld, the message should stay short and the keys be complete."""
+async def test_incomplete_error_stays_short_but_has_all_keys():
+    """When many objects are quarantined, it should keep the error's message short, and put all their keys in `keys`."""
     bench = Bench()
     await bench.relist(*(bad(obj(f"b{n}")) for n in range(1000)))
     with pytest.raises(IncompleteError, match="1000 objects") as caught:
@@ -130,7 +132,7 @@ async def test_many_withheld():
     assert len(caught.value.keys) == 1000
 
 
-async def test_unidentifiable():
+async def test_item_without_a_key_makes_the_cache_incomplete():
     """When an item had no usable key, no scope should count as complete, until a list without such an item."""
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
@@ -147,8 +149,8 @@ async def test_unidentifiable():
     assert lister.complete
 
 
-async def test_index():
-    """When an index is read, it should return the objects under a value, [] for none, and never a withheld one."""
+async def test_index_returns_only_valid_matching_objects():
+    """When an index is read, it should return the objects with that value, or [], and never a quarantined object."""
     bench, lister = await filled()
     index = Index(lister, "tag")
     assert names(index["y"]) == ["a", "b"]
@@ -171,15 +173,15 @@ async def test_index():
 
 
 @pytest.mark.parametrize("value", [600, None, b"x", ("x",)])
-async def test_index_value_that_is_no_string(value):
-    """When an index is asked for what is no string, it should say so: "nobody has it" would be a wrong answer."""
+async def test_index_lookup_of_a_non_string_raises(value):
+    """When the value to look up is not a string, it should raise an error instead of finding nothing."""
     _, lister = await filled()
     for read in (lambda: lister.by_index("tag", value), lambda: Index(lister, "tag")[value]):
         with pytest.raises(TypeError, match=r"in index 'tag' must be a string, not .*; use str\("):
             read()
 
 
-async def test_a_key_is_as_good_as_a_name():
+async def test_get_accepts_a_key():
     """When an object's key is given, as for client-go's GetByKey, it should be the same as name and namespace."""
     bench, lister = await filled()
     for one in lister.list():
@@ -193,8 +195,8 @@ async def test_a_key_is_as_good_as_a_name():
     assert lister.get("alone").key == "alone"
 
 
-async def test_complete():
-    """When an object is withheld, the cache should not be complete until that object is repaired or deleted."""
+async def test_cache_is_incomplete_while_an_object_is_quarantined():
+    """When an object is quarantined, it should report the cache as incomplete until that object is fixed or deleted."""
     bench = Bench()
     lister = lister_of(bench)
     await bench.relist(good(obj("a")))
@@ -205,8 +207,8 @@ async def test_complete():
     assert lister.complete
 
 
-async def test_cluster_scoped():
-    """When objects have no namespace, they should be found by name alone, and withheld ones be seen in every scope."""
+async def test_cluster_scoped_objects_are_found_by_name():
+    """When objects are cluster-scoped, it should find them by name, and report quarantined ones for every namespace."""
     bench = Bench()
     lister = lister_of(bench, CLUSTERS)
     await bench.relist(good(obj("a", namespace="")), bad(obj("b", namespace="")))
@@ -218,14 +220,14 @@ async def test_cluster_scoped():
         lister.get("b")
 
 
-async def test_bad_selector():
-    """When the selector is none, it should be refused and not match everything."""
+async def test_malformed_selector_is_rejected():
+    """When a label selector is malformed, it should raise an error instead of matching everything."""
     _, lister = await filled()
     with pytest.raises(ValueError, match="=="):
         lister.list(label_selector="a==b==c")
 
 
-async def test_truth_and_length():
+async def test_empty_lister_is_truthy():
     """When the cache is empty, its lister should still be true."""
     bench = Bench()
     lister = lister_of(bench)
@@ -247,7 +249,7 @@ async def test_a_list_is_a_snapshot():
     assert len(lister) == 4
 
 
-async def test_from_another_thread():
+async def test_lister_can_be_read_from_another_thread():
     """When a thread reads, it should get what the loop sees."""
     async with SharedInformer(source("a", "b")) as informer:
         await informer.wait_for_sync(timeout=10)
@@ -259,7 +261,7 @@ async def test_from_another_thread():
 
 
 async def test_reads_like_a_dict():
-    """When a lister is read as the dict from `namespace/name` that other informers have, it should be one, as it was then."""
+    """When a lister is used as a mapping, it should behave like a snapshot of a dict that is keyed by `namespace/name`."""
     bench, lister = await filled()
     expected = {one.key: one for one in lister.list()}
     assert dict(lister) == dict(lister.items()) == expected
@@ -278,8 +280,8 @@ async def test_reads_like_a_dict():
     assert len(before) == len(expected)
 
 
-async def test_a_withheld_key_is_neither_in_nor_out():
-    """When an object is withheld, `in` should raise and not call it absent, and no view should have it."""
+async def test_in_raises_for_a_quarantined_key():
+    """When an object is quarantined, it should raise an error for `in`, and leave the key out of the dict views."""
     _, lister = await filled()
     for ask in (lister.__contains__, lister.__getitem__):
         with pytest.raises(QuarantinedError):
@@ -287,8 +289,8 @@ async def test_a_withheld_key_is_neither_in_nor_out():
     assert "n2/broken" not in lister.keys()  # noqa: SIM118 - the view has what the cache has
 
 
-async def test_an_object_is_no_key():
-    """When it is asked whether an object is in a lister, the answer should be no silent False."""
+async def test_in_rejects_an_object_in_place_of_a_key():
+    """When `in` is given an object instead of its key, it should raise an error instead of returning False."""
     _, lister = await filled()
     for wrong in (lister.list()[0], ("n1", "a"), None):
         for ask in (lister.__contains__, lister.__getitem__):
@@ -298,16 +300,16 @@ async def test_an_object_is_no_key():
                 ask(wrong)  # type: ignore[operator]
 
 
-async def test_a_dict_before_the_sync():
-    """When the cache is not synced, no question of a dict should be answered as if it were empty."""
+async def test_dict_methods_raise_before_the_sync():
+    """When the cache has not synced, it should raise from every dict method instead of appearing empty."""
     lister = lister_of(Bench())
     for ask in (lister.keys, lister.values, lister.items, lister.__iter__, lambda: "ns/a" in lister):
         with pytest.raises(NotSyncedError):
             ask()
 
 
-async def test_namespaces_that_begin_alike() -> None:
-    """When an object of `shop2` is withheld, `shop` should still be complete."""
+async def test_quarantine_does_not_affect_a_namespace_with_the_same_prefix() -> None:
+    """When an object in `shop2` is quarantined, it should still report the namespace `shop` as complete."""
     bench = Bench()
     await bench.relist(good(obj("a", namespace="shop")), bad(obj("b", namespace="shop2")))
     lister = lister_of(bench)
@@ -317,7 +319,7 @@ async def test_namespaces_that_begin_alike() -> None:
     )
 
 
-async def test_get_with_a_default():
+async def test_get_returns_the_default_only_for_a_missing_object():
     """When `get` has a default, it should return it for an absent object, and for no other."""
     _, lister = await filled()
     assert lister.get("n1/a", None) is lister["n1/a"]
@@ -329,7 +331,7 @@ async def test_get_with_a_default():
         lister_of(Bench()).get("n1/a", None)
 
 
-async def test_get_with_namespace_and_name():
+async def test_get_does_not_take_a_name_for_the_default():
     """When namespace and name are passed by position, `get` should not return the name as a default."""
     _, lister = await filled()
     with pytest.raises(TypeError, match=r"is the default value.*get\(name, namespace=…\)"):

@@ -271,8 +271,12 @@ ROWS: list[Row] = [
 
 
 @pytest.mark.parametrize(("answers", "requests", "told"), [row[1:] for row in ROWS], ids=[row[0] for row in ROWS])
-async def test_rows(answers: list[Any], requests: list[tuple[float, str]], told: list[str]) -> None:
-    """When answers come as in the row, requests should be sent at these times and the store be told this."""
+async def test_scripted_responses_cause_the_expected_requests(
+    answers: list[Any], requests: list[tuple[float, str]], told: list[str]
+) -> None:
+    """When the server responds as scripted, it should send the expected requests at the expected times, and update the
+    store.
+    """
     async with running(Source([*answers])) as one:
         await one.until(890)
         assert one.source.calls == [(pytest.approx(time), text) for time, text in requests]
@@ -363,8 +367,10 @@ STREAMED: list[Row] = [
 @pytest.mark.parametrize(
     ("answers", "requests", "told"), [row[1:] for row in STREAMED], ids=[row[0] for row in STREAMED]
 )
-async def test_streaming_rows(answers: list[Any], requests: list[tuple[float, str]], told: list[str]) -> None:
-    """When the list is streamed and answers come as in the row, it should be published at the mark, or listed."""
+async def test_streaming_list_is_published_or_falls_back(
+    answers: list[Any], requests: list[tuple[float, str]], told: list[str]
+) -> None:
+    """When a streaming list responds as scripted, it should publish it at its final bookmark, or fall back to a LIST."""
     async with running(Source([*answers]), initial_list="stream") as one:
         await one.until(590)
         assert one.source.calls == [(pytest.approx(time), text) for time, text in requests]
@@ -387,10 +393,10 @@ async def test_streaming_rows(answers: list[Any], requests: list[tuple[float, st
 )
 @pytest.mark.parametrize("opened", [False, True])
 @pytest.mark.parametrize("initial_list", ["stream", "auto"])
-async def test_streaming_lists_that_always_fail(
+async def test_three_failed_streaming_lists_fall_back_to_a_list(
     error: Exception, opened: bool, initial_list: Literal["stream", "auto"]
 ) -> None:
-    """When streaming lists always fail, whatever the cause, and a LIST does not, there should be one after the third."""
+    """When three streaming lists fail for any reason, it should send an ordinary LIST."""
     streams = repeat([item("a", "7"), error] if opened else error)
     async with running(AnyServer([], lists=repeat(START), streams=streams), initial_list=initial_list) as one:
         await one.until(10)
@@ -400,15 +406,15 @@ async def test_streaming_lists_that_always_fail(
         assert len([text for text in texts if text.startswith("LIST")]) >= 1
 
 
-async def test_auto_lists_sooner() -> None:
-    """When the way is chosen automatically, a streaming list that stays silent should cost seconds, not a minute."""
+async def test_auto_falls_back_after_ten_silent_seconds() -> None:
+    """When `initial_list` is "auto" and the streaming list stays silent, it should fall back to a LIST after 10 s."""
     async with running(Source([[FOREVER], START]), initial_list="auto") as one:
         await one.until(60)
         assert one.source.calls == [STREAM, (10, "LIST '' 500"), (10, "WATCH '10'")]
 
 
 async def test_unidentifiable_objects_are_counted() -> None:
-    """When items have no key, they should be counted over all pages, and before the mark of a streaming list."""
+    """When listed items have no key, it should count them across all pages, and in a streaming list too."""
     pages: list[Page[KubeObject]] = [Page([], "10", "t", unidentifiable=1), Page([], "10", "", unidentifiable=2)]
     async with running(Source([*pages, [Bookmark("11", unidentifiable=1)]])) as one:
         await one.until(1)
@@ -432,8 +438,10 @@ async def test_unidentifiable_objects_are_counted() -> None:
         ([[5, item("a", "7"), marked("10"), FOREVER]], "stream"),
     ],
 )
-async def test_a_bug_is_no_outage(answers: list[Any], initial_list: Literal["list", "stream"]) -> None:
-    """When the store raises over a list, that is a bug: the reflector should end with it instead of trying for ever."""
+async def test_store_error_during_a_list_stops_the_reflector(
+    answers: list[Any], initial_list: Literal["list", "stream"]
+) -> None:
+    """When the store raises an error while it loads a list, it should stop with that error instead of retrying."""
     bug = RuntimeError("a bug")
     with pytest.raises(RuntimeError, match="a bug") as caught:
         async with running(Source([*answers]), initial_list=initial_list) as one:
@@ -447,8 +455,8 @@ async def test_a_bug_is_no_outage(answers: list[Any], initial_list: Literal["lis
 
 
 @pytest.mark.parametrize("event", [item("b", "11"), withheld("b", "11"), deleted("a", "11"), Bookmark("11")], ids=str)
-async def test_a_bug_in_a_change(event: Any) -> None:
-    """When the store raises over a change, the reflector should end with it, and the watch be closed."""
+async def test_store_error_during_an_event_stops_the_reflector(event: Any) -> None:
+    """When the store raises an error for a watch event, it should close the watch and stop with that error."""
     source = Source([START, [5, event, FOREVER]])
     bug = RuntimeError("a bug")
     with pytest.raises(RuntimeError, match="a bug") as caught:
@@ -462,8 +470,10 @@ async def test_a_bug_in_a_change(event: Any) -> None:
 
 @pytest.mark.parametrize("turns", range(30))
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
-async def test_cancelling(turns: int, initial_list: Literal["list", "stream"]) -> None:
-    """When it is cancelled at any turn of the loop, it should end at once and leave nothing open."""
+async def test_cancellation_at_any_point_leaves_nothing_open(
+    turns: int, initial_list: Literal["list", "stream"]
+) -> None:
+    """When the reflector is cancelled in any iteration of the event loop, it should stop at once and close its watch."""
     answers = {
         "list": [page("10", "a", token="t"), page("10", "b"), [item("c", "11"), item("d", "12")], EXPIRED, START],
         "stream": [[item("a", "9"), marked("10"), item("c", "11")], EXPIRED, [item("a", "9"), marked("20")]],

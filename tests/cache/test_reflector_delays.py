@@ -24,8 +24,10 @@ from tests.cache.reflecting import (
 
 
 @pytest.mark.parametrize(("retry_after", "second"), [(7.0, 7.0), (0.5, 0.8), (86400.0, 300.0)])
-async def test_retry_after(retry_after: float, second: float) -> None:
-    """When the server asks to wait, it should wait that long, or its own delay, or five minutes at most."""
+async def test_retry_after_is_honored_up_to_five_minutes(retry_after: float, second: float) -> None:
+    """When the server sends Retry-After, it should wait for that or for the backoff if longer, but at most five
+    minutes.
+    """
     refusal = ApiError("no", status=429, retry_after=retry_after)
     async with running(Source([refusal, refusal, START])) as one:
         await one.until(700)
@@ -33,7 +35,7 @@ async def test_retry_after(retry_after: float, second: float) -> None:
         assert times[:3] == [0, pytest.approx(second), pytest.approx(second + max(second, 1.6))]
 
 
-async def test_one_sequence_for_all() -> None:
+async def test_lists_and_watches_share_one_backoff() -> None:
     """When LIST, WATCH and streams fail in turn, the delays should be one growing sequence, up to 30 s."""
     no = ApiError("no", status=503)
     async with running(Source([no, no, START, no, [StreamBrokenError("x")], no, no, no, no])) as one:
@@ -44,17 +46,17 @@ async def test_one_sequence_for_all() -> None:
 
 
 @pytest.mark.parametrize(("lived", "delay"), [(9, 3.2), (10, 0.8), (100, 0.8)])
-async def test_reset_of_the_sequence(lived: float, delay: float) -> None:
-    """When a watch lived 10 s and longer than its own last delay, delays should start anew, and not before."""
+async def test_healthy_watch_resets_the_backoff(lived: float, delay: float) -> None:
+    """When a watch lasts 10 s and longer than the last delay, it should reset the backoff, and not before."""
     no = ApiError("no", status=503)
     async with running(Source([no, no, START, [lived, no]])) as one:
         await one.until(150)
         assert one.source.calls[-1] == (pytest.approx(2.4 + lived + delay), "WATCH '10'")
 
 
-async def test_watches_that_always_break() -> None:
-    """When LISTs succeed and every watch repeats itself and breaks, an hour should see growing delays; a LIST after the third,
-    one of the newest state after the sixth, and then one each ten minutes.
+async def test_failing_watches_cause_ever_rarer_relists() -> None:
+    """When every watch fails without progress, it should back off, and relist after three, after six, and then every 10
+    min.
     """
     broken = [item("b", "11"), ApiError("reset")]
     async with running(AnyServer([], lists=repeat(page("11", "a", "b")), streams=repeat(broken))) as one:
@@ -73,8 +75,8 @@ async def test_watches_that_always_break() -> None:
         assert all(600 <= later - earlier < 640 for earlier, later in pairwise(lists[2:]))
 
 
-async def test_jitter() -> None:
-    """When two clients fail alike, they should not come back at the same time, nor ask for equally long watches."""
+async def test_jitter_spreads_retries_and_watch_timeouts() -> None:
+    """When two clients fail in the same way, it should give them different retry times and watch timeouts."""
     times, timeouts = [], []
     for chance in (0.25, 0.75):
         begin = asyncio.get_running_loop().time() - 1000.0
@@ -88,24 +90,24 @@ async def test_jitter() -> None:
     assert timeouts == [375, 525]
 
 
-async def test_limiter() -> None:
-    """When a server ends every watch at once, the limiter should hold beside the backoff: few requests in 30 s."""
+async def test_watches_that_end_at_once_are_rate_limited() -> None:
+    """When the server ends every watch at once, it should send at most ten requests in 30 s."""
     source = Source([START, *[[]] * 500])
     async with running(source, limiter=Limiter()) as one:
         await one.until(30)
         assert 3 < len(source.calls) <= 10
 
 
-async def test_limiter_alone() -> None:
-    """When every request succeeds and yet nothing lasts, the limiter should be enough: five, then one per 6 s."""
+async def test_rate_limit_applies_without_failures() -> None:
+    """When requests succeed but end at once, it should send five, and then one every 6 s."""
     source = Source([START, *[[item("b", "11")]] * 500])
     async with running(source, limiter=Limiter()) as one:
         await one.until(61)
         assert [time for time, _ in source.calls] == [0, 0, 0, 0, 0, *range(6, 61, 6)]
 
 
-async def test_pages_do_not_pass_the_limiter_and_restarts_do() -> None:
-    """When a LIST has many pages they should come at once, but a LIST that starts over is another start."""
+async def test_rate_limit_counts_lists_but_not_pages() -> None:
+    """When a LIST has many pages, it should fetch them without delay, but rate-limit a LIST that starts over."""
     many = [page("10", token=f"t{number}") for number in range(50)]
     source = Source([*many, NO_TOKEN, *many, NO_TOKEN, page("20"), *[[item("b", "11")]] * 4])
     async with running(source, limiter=Limiter()) as one:
@@ -123,7 +125,7 @@ async def test_pages_do_not_pass_the_limiter_and_restarts_do() -> None:
         ]
 
 
-async def test_empty_pages_without_end() -> None:
+async def test_endless_empty_pages_fail_the_list() -> None:
     """When a server sends empty pages with ever new tokens, each LIST should end after a hundred, and LISTs become rare."""
     pages = iter([page("10", token=f"t{number}") for number in range(10_000)])
     async with running(AnyServer([], lists=pages)) as one:
@@ -133,7 +135,7 @@ async def test_empty_pages_without_end() -> None:
         assert len(one.source.calls) == 100 * len(starts)
 
 
-async def test_some_empty_pages() -> None:
+async def test_a_few_empty_pages_are_accepted() -> None:
     """When some pages of a LIST are empty, that should be no error."""
     async with running(Source([*(page("10", token=f"t{number}") for number in range(90)), START])) as one:
         await one.until(1)
@@ -179,7 +181,7 @@ async def test_retry_now_honors_the_delay_of_an_overloaded_server(
         assert [time for time, _ in one.source.calls] == pytest.approx([0, retried])
 
 
-async def test_pairs_of_list_and_410() -> None:
+async def test_repeated_410_relists_with_backoff() -> None:
     """When every WATCH answers 410 at once, LISTs should be spaced by growing delays: no more than 8 in a minute."""
     source = Source([answer for number in range(200) for answer in (page(str(number + 1)), [EXPIRED])])
     async with running(source, limiter=Limiter()) as one:

@@ -26,8 +26,8 @@ from tests.cache.reflecting import (
 )
 
 
-async def test_relist_during_a_watch() -> None:
-    """When asked during a watch, it should leave it, LIST the newest state at once, and return once that is published."""
+async def test_relist_interrupts_the_watch() -> None:
+    """When `relist` is called during a watch, it should list the latest state at once, and return after publishing it."""
     async with running(Source([START, [item("b", "11"), FOREVER], page("20", "c")])) as one:
         await one.until(50)
         await asyncio.wait_for(one.reflector.relist(), 5)
@@ -37,8 +37,8 @@ async def test_relist_during_a_watch() -> None:
         assert one.connection.failures == 0
 
 
-async def test_relist_during_a_list() -> None:
-    """When asked while a LIST is under way, another should follow: the first may be older than the question."""
+async def test_relist_during_a_list_causes_another_list() -> None:
+    """When `relist` is called during a LIST, it should list again, because the running LIST may predate the call."""
     async with running(Source([20, page("10", "a"), page("20", "b")])) as one:
         await one.until(10)
         await asyncio.wait_for(one.reflector.relist(), 1000)
@@ -46,15 +46,15 @@ async def test_relist_during_a_list() -> None:
         assert one.source.calls[:2] == [FIRST, (20, "LIST '' 500")]
 
 
-async def test_relist_during_backoff() -> None:
-    """When asked during a delay, the delay should be kept, and a LIST come after it in place of a WATCH."""
+async def test_relist_waits_for_the_backoff() -> None:
+    """When `relist` is called during a backoff, it should wait for that backoff, and then list instead of watching."""
     async with running(Source([START, ApiError("no", status=429, retry_after=100), page("20", "b")])) as one:
         await one.until(10)
         await asyncio.wait_for(one.reflector.relist(), 1000)
         assert one.source.calls[:3] == [FIRST, (0, "WATCH '10'"), (100, "LIST '' 500")]
 
 
-async def test_relist_while_failing() -> None:
+async def test_relist_waits_until_a_list_succeeds() -> None:
     """When LISTs fail, it should go on waiting until one succeeds."""
     no = ApiError("no", status=503)
     async with running(Source([START, FOREVER, no, no, page("20", "b")])) as one:
@@ -64,8 +64,8 @@ async def test_relist_while_failing() -> None:
         assert one.store.calls[-1] == "all 20: b"
 
 
-async def test_relist_while_lists_fail_for_long() -> None:
-    """When LISTs go on failing, a caller who waits for one should not keep the watch from bringing what it can."""
+async def test_failing_relist_does_not_block_the_watch() -> None:
+    """When lists keep failing while a caller waits in `relist`, it should still deliver watch events."""
     no = ApiError("no", status=403)
     source = AnyServer([], lists=iter([START, *[no] * 9, page("20", "b")]), streams=repeat([item("b", "11"), FOREVER]))
     async with running(source) as one:
@@ -77,8 +77,8 @@ async def test_relist_while_lists_fail_for_long() -> None:
         assert "all 20: b" in one.store.calls
 
 
-async def test_relist_while_a_watch_is_opened() -> None:
-    """When asked while a WATCH is about to open, it should be given up for a LIST."""
+async def test_relist_abandons_a_watch_that_is_opening() -> None:
+    """When `relist` is called while a watch is opening, it should abandon that watch and list."""
     source = Source([START, FOREVER, page("20", "b")])
     async with running(source) as one:
         for _ in range(100):
@@ -89,16 +89,16 @@ async def test_relist_while_a_watch_is_opened() -> None:
         assert source.calls[:3] == [FIRST, (0, "WATCH '10'"), (0, "LIST '' 500")]
 
 
-async def test_relist_of_several() -> None:
-    """When several ask, one LIST should answer all that came before it."""
+async def test_concurrent_relists_share_one_list() -> None:
+    """When several callers call `relist` together, it should send one LIST for all of them."""
     async with running(Source([START, FOREVER, 5, page("20", "b"), page("30", "c")])) as one:
         await one.until(10)
         await asyncio.gather(*(one.reflector.relist() for _ in range(3)))
         assert [text for _, text in one.source.calls[1:]].count("LIST '' 500") == 1
 
 
-async def test_relist_given_up() -> None:
-    """When nobody waits any more, nothing should break."""
+async def test_cancelled_relist_leaves_the_reflector_running() -> None:
+    """When the caller of `relist` stops waiting, it should keep the reflector running."""
     async with running(Source([START, FOREVER, 5, page("20", "b")])) as one:
         await one.until(10)
         with pytest.raises(TimeoutError):
@@ -108,8 +108,8 @@ async def test_relist_given_up() -> None:
         assert not one.task.done()
 
 
-async def test_relist_of_a_streamed_list() -> None:
-    """When the list is streamed, it should be streamed again; when it is still coming, once more after it."""
+async def test_relist_uses_a_new_streaming_list() -> None:
+    """When `relist` is called with streaming lists on, it should start a new stream, after any that is in progress."""
     answers = [
         [item("a", "1"), 20, marked("10"), FOREVER],
         [item("b", "19"), marked("20"), FOREVER],
@@ -134,8 +134,10 @@ class SlowToOpen(Source):
             yield events
 
 
-async def test_relist_while_a_streamed_list_is_opened() -> None:
-    """When asked while a streaming list is being opened, it should wait for a later one, and not delay earlier callers."""
+async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> None:
+    """When `relist` is called while a streaming list opens, it should wait for a later one, and not delay earlier
+    callers.
+    """
     answers = [[item(name, version), marked(version), FOREVER] for name, version in zip("abc", "123", strict=True)]
     async with running(SlowToOpen(answers), initial_list="stream") as one:
         await one.until(10)
@@ -154,8 +156,8 @@ async def test_relist_while_a_streamed_list_is_opened() -> None:
     "answers", [[START], [FOREVER], [ApiError("no", status=503)] * 50], ids=["watch", "list", "failing"]
 )
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
-async def test_relist_and_stop(answers: list[Any], initial_list: Literal["list", "stream"]) -> None:
-    """When the informer stops, or has stopped, it should say so and not wait for ever."""
+async def test_relist_raises_if_the_informer_stops(answers: list[Any], initial_list: Literal["list", "stream"]) -> None:
+    """When the informer stops or has stopped, it should raise an error from `relist` instead of hanging."""
     if initial_list == "stream" and answers == [START]:
         answers = [[marked("10"), FOREVER]]
     async with running(Source([*answers]), initial_list=initial_list) as one:
@@ -168,8 +170,8 @@ async def test_relist_and_stop(answers: list[Any], initial_list: Literal["list",
         await asyncio.wait_for(one.reflector.relist(), 5)
 
 
-async def test_relist_period() -> None:
-    """When a period is set, all of the newest state should be listed each time it is over, and the watch begin anew."""
+async def test_relist_period_causes_periodic_lists() -> None:
+    """When `relist_period` is set, it should list the latest state and restart the watch in each period."""
     source = Source([START, FOREVER, page("20", "b"), FOREVER, page("30", "b")])
     async with running(source, relist_period=100.0, chance=0.5) as one:
         await one.until(250)
@@ -178,8 +180,8 @@ async def test_relist_period() -> None:
 
 
 @pytest.mark.parametrize(("chance", "length"), [(0.0, 60.0), (0.5, 90.0)])
-async def test_watch_timeout(chance: float, length: float) -> None:
-    """When the length of a watch is set, each should ask for that to twice as much."""
+async def test_watch_requests_one_to_two_times_watch_timeout(chance: float, length: float) -> None:
+    """When `watch_timeout` is set, it should request a timeout between that value and twice that value."""
     source = Source([START])
     async with running(source, watch_timeout=60.0, chance=chance) as one:
         await one.until(1)

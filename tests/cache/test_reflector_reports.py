@@ -26,8 +26,8 @@ SECRETS = Resource("", "v1", "secrets", kind="Secret")
 HEALTHY_WATCHES = [[20, Bookmark("11"), ...]] * 40
 
 
-async def test_log_of_an_outage(caplog: pytest.LogCaptureFixture) -> None:
-    """When an outage goes on, it should be logged at once and then sparsely, and its end once; a later one again at once."""
+async def test_outage_is_logged_at_once_and_then_rarely(caplog: pytest.LogCaptureFixture) -> None:
+    """When an outage lasts, it should log its start, occasional reminders and its end, and log the next outage at once."""
     no = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
     source = Source([START, *[no] * 12, [40, no], *HEALTHY_WATCHES])
     with caplog.at_level(logging.INFO, logger="informer"):
@@ -63,7 +63,9 @@ AILING = ApiError("watch widgets: no", status=503, reason="ServiceUnavailable")
     ],
     ids=["another cause", "a blip", "other texts", "other reasons", "two take turns", "a third beside two"],
 )
-async def test_log_of_another_cause(errors: list[Exception], said: list[int], caplog: pytest.LogCaptureFixture) -> None:
+async def test_new_cause_of_an_outage_is_logged_at_once(
+    errors: list[Exception], said: list[int], caplog: pytest.LogCaptureFixture
+) -> None:
     """When the cause of an outage changes, that should be logged at once, but not for ever if two causes take turns."""
     async with running(Source([START, *errors, *HEALTHY_WATCHES])) as one:
         await one.until(10_000)
@@ -72,8 +74,10 @@ async def test_log_of_another_cause(errors: list[Exception], said: list[int], ca
 
 
 @pytest.mark.parametrize("resource", [WIDGETS, SECRETS])
-async def test_log_of_foreign_errors(resource: Resource, caplog: pytest.LogCaptureFixture) -> None:
-    """When a source raises something of its own, it should be shown with its traceback, unless that could quote a Secret."""
+async def test_custom_source_error_is_logged_with_its_traceback(
+    resource: Resource, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a source raises its own exception, it should log the traceback, unless that could reveal a Secret."""
     async with running(Source([ValueError("bad value hunter2")], resource=resource)) as one:
         await one.until(1)
     (record,) = caplog.records
@@ -92,14 +96,14 @@ async def test_log_of_foreign_errors(resource: Resource, caplog: pytest.LogCaptu
         (TimeoutError(), WIDGETS, "TimeoutError"),
     ],
 )
-def test_describe(error: Exception, resource: Resource, text: str) -> None:
-    """When an error is described, it should be one line, and nothing a decoder may have quoted of a Secret."""
+def test_error_description_is_one_line_without_secrets(error: Exception, resource: Resource, text: str) -> None:
+    """When an error is described for the log, it should be one short line without any content of a Secret."""
     assert describe(error, resource) == text
     assert len(describe(ValueError("x" * 10_000), resource)) < 1100
 
 
-async def test_an_answer_that_is_too_large() -> None:
-    """When a server sends everything at once, pages of the newest state should be asked for at once, and from then on."""
+async def test_oversized_response_switches_to_pagination() -> None:
+    """When an unpaginated response is too large, it should paginate at once, and in all later lists."""
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     answers = [
         too_large,
@@ -122,8 +126,8 @@ async def test_an_answer_that_is_too_large() -> None:
         assert lists[1][0] == 0
 
 
-async def test_pages_that_are_too_large() -> None:
-    """When objects are so large that a page of them is too, the pages should get smaller until one arrives, and stay so."""
+async def test_oversized_pages_reduce_the_page_size() -> None:
+    """When a page is too large, it should reduce the page size until a page arrives, and keep that size."""
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     answers = [
         too_large,
@@ -141,15 +145,15 @@ async def test_pages_that_are_too_large() -> None:
 
 @pytest.mark.parametrize("bug", [AttributeError("x"), TypeError("x"), NameError("x")], ids=repr)
 @pytest.mark.parametrize("before", [[], [START]], ids=["list", "watch"])
-async def test_a_programming_error_is_no_outage(bug: Exception, before: list[Any]) -> None:
-    """When a source raises what only a bug can, the reflector should end with it: a retry would hide it for ever."""
+async def test_programming_error_in_a_source_stops_the_reflector(bug: Exception, before: list[Any]) -> None:
+    """When a source raises an error that indicates a bug, it should stop with it, because retries would hide the bug."""
     with pytest.raises(type(bug)) as caught:
         async with running(Source([*before, bug])) as one:
             await one.until(100)
     assert caught.value is bug
 
 
-async def test_pulse() -> None:
+async def test_health_tracks_contact_and_consecutive_failures() -> None:
     """When requests fail and succeed, health should know the last contact, the failures in a row, and the last error."""
     no = ApiError("no", status=503)
     async with running(Source([no, no, 5, START, [10, Bookmark("11"), 50, no, FOREVER]])) as one:
@@ -165,7 +169,7 @@ async def test_pulse() -> None:
         assert (one.connection.failures, one.connection.failing) == (1, True)
 
 
-async def test_metrics() -> None:
+async def test_requests_are_counted_by_verb_and_outcome() -> None:
     """When requests end, they should be counted by verb and outcome."""
     answers = [
         ApiError("no", status=503),

@@ -105,8 +105,12 @@ def _pages_fail(state: ReflectorState, times: int) -> None:
     ],
 )
 @pytest.mark.parametrize("consistent", [True, False])
-def test_list_options(lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool) -> None:
-    """When a complete LIST is due, it should ask for the newest state or "not older"; for `0` only at first, on request."""
+def test_list_requests_the_right_resource_version(
+    lead_up: Callable[[ReflectorState], object], expected: ListOptions, *, consistent: bool
+) -> None:
+    """When a LIST is due, it should request the latest state or one that is not older, and version 0 only for an opt-in
+    first list.
+    """
     state = ReflectorState("x", StreamingLists(enabled=False), consistent_first_list=consistent)
     lead_up(state)
     if consistent and expected.resource_version == "0":
@@ -114,8 +118,8 @@ def test_list_options(lead_up: Callable[[ReflectorState], object], expected: Lis
     assert state.list_options() == expected
 
 
-def test_versions_never_go_back_to_nothing() -> None:
-    """When an event or a list has no version, the last one should stay; any other text is taken as it is."""
+def test_empty_version_keeps_the_previous_one() -> None:
+    """When an event or a list has no resource version, it should keep the previous one, and accept any other string."""
     state = synced("40")
     for version, after in [("", "40"), ("39", "39"), ("abc-7", "abc-7"), ("", "abc-7"), ("0", "0")]:
         state.advance(version)
@@ -166,9 +170,11 @@ REFUSALS = [
 
 
 @pytest.mark.parametrize(("phase", "error", "after", "delayed", "kept"), REFUSALS)
-def test_refused(phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool) -> None:
-    """When a request is refused, only what a LIST can help with should lead to one, and only a version that the server
-    disowned should be forgotten.
+def test_rejection_causes_a_list_only_if_that_can_help(
+    phase: Phase, error: Exception, after: Phase, delayed: bool, kept: bool
+) -> None:
+    """When a request is rejected, it should list only if that can help, and drop its version only if the server
+    rejected it.
     """
     state = synced("40")
     assert state.on_error(phase, error, 0) is not delayed
@@ -179,7 +185,7 @@ def test_refused(phase: Phase, error: Exception, after: Phase, delayed: bool, ke
 
 
 @pytest.mark.parametrize("error", [UNAVAILABLE, OSError("refused")])
-def test_first_list_refused(error: Exception) -> None:
+def test_failed_first_list_is_always_retried(error: Exception) -> None:
     """When there is no version yet, a LIST should follow each failure, however many there are."""
     state = new("x")
     for _ in range(100):
@@ -200,8 +206,10 @@ def test_first_list_refused(error: Exception) -> None:
         (StreamBrokenError("x"), Phase.STREAM, True),
     ],
 )
-def test_refused_streaming_list(error: Exception, after: Phase, delayed: bool) -> None:
-    """When a streaming list is refused as such, it should LIST at once; otherwise stream again, but not for ever."""
+def test_rejected_streaming_list_falls_back_to_a_list(error: Exception, after: Phase, delayed: bool) -> None:
+    """When the server rejects streaming lists, it should list at once, and after other errors retry the stream a few
+    times.
+    """
     state = new("x", streaming=True)
     assert state.next_phase(0) is Phase.STREAM
     assert state.on_error(Phase.STREAM, error, 0) is not delayed
@@ -262,7 +270,7 @@ def test_410_after_another_outage_needs_no_backoff(between: Exception, at_once: 
     assert state.on_error(Phase.WATCH, EXPIRED, 0) is at_once
 
 
-def test_410_at_once_only_the_first_time() -> None:
+def test_repeated_410_backs_off_before_the_relist() -> None:
     """When 410 comes again before a watch was healthy, each further LIST should take a step of the backoff."""
     state = synced()
     assert state.on_error(Phase.WATCH, EXPIRED, 0)
@@ -275,8 +283,8 @@ def test_410_at_once_only_the_first_time() -> None:
 
 
 @pytest.mark.parametrize("status", [400, 422])
-def test_watches_that_are_not_understood(status: int) -> None:
-    """When watches are refused as malformed whatever the version, they should be tried again, without a LIST for each."""
+def test_malformed_watch_is_retried_without_a_list(status: int) -> None:
+    """When the server rejects watches as malformed, it should retry them without a LIST each time."""
     state = synced()
     refusal = ApiError("x", status=status)
     state.on_error(Phase.WATCH, refusal, 0)
@@ -299,9 +307,9 @@ def test_watches_that_are_not_understood(status: int) -> None:
     "error", [BROKEN, ApiError("a code of tomorrow", status=799), ValueError("junk"), UNAVAILABLE], ids=repr
 )
 @pytest.mark.parametrize("lived", [0.0, 60.0])
-def test_watches_that_break(error: Exception, lived: float) -> None:
-    """When watches break before they moved the version on, whatever the cause, the third should lead to a LIST, the sixth to
-    one of the newest state, and after that only time.
+def test_third_failed_watch_causes_a_list(error: Exception, lived: float) -> None:
+    """When watches fail without progress, it should list after three, list the latest state after six, and then only by
+    time.
     """
     state = synced()
     for latest in (False, True):
@@ -313,8 +321,8 @@ def test_watches_that_break(error: Exception, lived: float) -> None:
     assert state.next_phase(UNCONFIRMED_SECONDS) is Phase.LIST
 
 
-def test_a_list_that_fails_as_well() -> None:
-    """When the LIST fails too, a watch should be tried again: either may be the one that works."""
+def test_watch_is_retried_if_the_list_fails_too() -> None:
+    """When failed watches cause a LIST that also fails, it should try a watch again."""
     state = synced()
     for _ in range(FAILED_WATCHES):
         watched(state, 0.0, error=BROKEN)
@@ -323,8 +331,8 @@ def test_a_list_that_fails_as_well() -> None:
 
 
 @pytest.mark.parametrize("progress", ["moved", "late", "clean"])
-def test_broken_watches_are_counted_in_a_row(progress: str) -> None:
-    """When a watch moved the version on, brought something late, or ended as it should, counting should start anew."""
+def test_working_watch_resets_the_count_of_failed_watches(progress: str) -> None:
+    """When a watch makes progress, delivers a late event or ends cleanly, it should reset the count of failed watches."""
     state = synced()
     for _ in range(2):
         watched(state, 60.0, error=BROKEN)
@@ -349,7 +357,7 @@ def test_broken_watches_are_counted_in_a_row(progress: str) -> None:
     ],
     ids=["one", "two", "no permission", "no credentials"],
 )
-def test_a_cache_that_is_not_confirmed(errors: list[Exception], after: Phase) -> None:
+def test_unconfirmed_cache_is_relisted_every_ten_minutes(errors: list[Exception], after: Phase) -> None:
     """When requests fail for ten minutes, a LIST should be tried once, and again after as long."""
     state = synced()
     for error in errors:
@@ -367,8 +375,8 @@ def test_a_cache_that_is_not_confirmed(errors: list[Exception], after: Phase) ->
         assert state.next_phase(9 * UNCONFIRMED_SECONDS) is Phase.WATCH
 
 
-def test_old_news_for_ever() -> None:
-    """When each watch ends at once after what it had said before, or with one event more, a LIST should be due in the end."""
+def test_watches_that_only_replay_events_cause_a_list() -> None:
+    """When each watch ends at once after repeating old events or adding only one, it should eventually list."""
     for versions in ("", "41", ""), ("41", "42", "43"):
         state = synced()
         for version in versions:
@@ -376,8 +384,8 @@ def test_old_news_for_ever() -> None:
         assert state.next_phase(UNCONFIRMED_SECONDS) is Phase.LIST
 
 
-def test_a_lost_event() -> None:
-    """When no watch gets past an event, it should LIST from there, and ask for the newest state if that led right back."""
+def test_unreadable_event_causes_a_list() -> None:
+    """When no watch gets past an unreadable event, it should list, and list the latest state if that event recurs."""
     state = synced()
     assert watched(state, 0.0, heard=True, error=LOST) is Phase.LIST
     assert state.list_options() == NOT_OLDER
@@ -393,8 +401,10 @@ def test_a_lost_event() -> None:
         assert state.next_phase(0) is after
 
 
-def test_requested_lists() -> None:
-    """When the newest state is asked for, it should be listed before the next watch, but only in so many attempts."""
+def test_requested_list_precedes_the_watch_for_a_few_attempts() -> None:
+    """When a relist is requested, it should list before the next watch, but return to watching if the lists keep
+    failing.
+    """
     state = synced()
     state.request_list(2)
     assert (state.next_phase(0), state.list_options()) == (Phase.LIST, LATEST)
@@ -422,10 +432,10 @@ def test_requested_lists() -> None:
     ],
 )
 @pytest.mark.parametrize("error", [None, BROKEN])
-def test_silent_watches(
+def test_silent_watches_cause_a_version_check(
     bookmarks_before: bool, watches: list[tuple[float, bool]], after: Phase, error: Exception | None
 ) -> None:
-    """When watches were silent for a whole life on a server that sends bookmarks, it should ask for the server's version.
+    """When whole watches stay silent on a server that normally sends bookmarks, it should check the server's version.
 
     Whether the server ended them or a proxy broke them; but then the third leads to a LIST, which tells more.
     """
@@ -454,8 +464,10 @@ def test_silent_watches(
         ("1000", "-5", False),
     ],
 )
-def test_check_of_the_version(ours: str, theirs: str, restored: bool) -> None:
-    """When the server's version is lower than ours, it was restored: all of the newest state should be listed."""
+def test_lower_server_version_causes_a_relist(ours: str, theirs: str, restored: bool) -> None:
+    """When the server's resource version is lower than the cache's, it should assume a restore and list the latest
+    state.
+    """
     state = synced(ours)
     state.on_version(theirs, 0)
     assert state.next_phase(0) is (Phase.LIST if restored else Phase.WATCH)
@@ -468,8 +480,10 @@ def test_check_of_the_version(ours: str, theirs: str, restored: bool) -> None:
 # ---------------------------------------------------------------------- streaming lists
 
 
-def test_unmarked_streams(caplog: pytest.LogCaptureFixture) -> None:
-    """When two streaming lists end without the mark, it should use LIST for good once that works, and say so once."""
+def test_two_unfinished_streams_disable_streaming(caplog: pytest.LogCaptureFixture) -> None:
+    """When two streaming lists end without their final bookmark and a LIST works, it should disable streaming, and warn
+    once.
+    """
     state = new("widgets", streaming=True)
     for after in (Phase.STREAM, Phase.LIST):
         state.streams.on_opened()
@@ -482,7 +496,7 @@ def test_unmarked_streams(caplog: pytest.LogCaptureFixture) -> None:
     assert "widgets: two streams ended before their list was complete" in caplog.text
 
 
-def test_a_marked_stream_forgives() -> None:
+def test_complete_stream_resets_the_count_of_unfinished_ones() -> None:
     """When a streaming list was complete between two that were not, it should go on streaming."""
     state = new("widgets", streaming=True)
     state.streams.on_opened()
@@ -502,8 +516,8 @@ def test_a_marked_stream_forgives() -> None:
     ("phase", "verb"),
     [(Phase.LIST, "list"), (Phase.CHECK_VERSION, "list"), (Phase.WATCH, "watch"), (Phase.STREAM, "watch")],
 )
-def test_verbs(phase: Phase, verb: str) -> None:
-    """When a phase is counted, it should be under the server's verb."""
+def test_each_phase_maps_to_its_api_verb(phase: Phase, verb: str) -> None:
+    """When a request is counted in the metrics, it should use the API verb of its phase."""
     assert phase.verb == verb
 
 
@@ -528,8 +542,8 @@ def test_verbs(phase: Phase, verb: str) -> None:
         ("1" * 1001, False),
     ],
 )
-def test_decimals(version: str, decimal: bool) -> None:
-    """When a version is to be ordered, it should be a plain decimal."""
+def test_only_plain_decimals_are_comparable_versions(version: str, decimal: bool) -> None:
+    """When a resource version is not a plain decimal number, it should not count as comparable."""
     assert is_decimal(version) is decimal
 
 
@@ -544,6 +558,6 @@ def test_decimals(version: str, decimal: bool) -> None:
         ("", "9", False),
     ],
 )
-def test_older(one: str, other: str, older: bool) -> None:
+def test_versions_are_compared_numerically(one: str, other: str, older: bool) -> None:
     """When two versions are compared, it should be by their value, and only if both are decimals."""
     assert is_older(one, other) is older

@@ -95,8 +95,8 @@ TABLE = {
 
 @pytest.mark.parametrize("by", ["watch", "relist"])
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
-async def test_table(row: tuple, by: str):
-    """When an object changes between good, bad and gone, it should be told as the table says, in the store before."""
+async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
+    """When an object moves between valid, invalid and deleted, it should update the store, and notify as `TABLE` says."""
     before, event, told, told_late = row
     bench = Bench()
     await bench.relist()
@@ -127,8 +127,10 @@ async def test_table(row: tuple, by: str):
     ],
     ids=["with its last state", "whose last state does not decode", "of another life, the delete of ours was missed"],
 )
-async def test_deleted_by_watch(event: Deleted[KubeObject], told: list):
-    """When a DELETED comes, it should tell the last state, or the last one known with the flag."""
+async def test_delete_delivers_the_final_or_last_known_state(event: Deleted[KubeObject], told: list):
+    """When a DELETED event arrives, it should deliver the final state, or the last known one with
+    `final_state_unknown`.
+    """
     bench = Bench()
     await bench.relist(GOOD1)
     bench.told()
@@ -137,8 +139,8 @@ async def test_deleted_by_watch(event: Deleted[KubeObject], told: list):
     assert bench.names == []
 
 
-async def test_relist_order():
-    """When a list replaces the store, it should tell deletes, then quarantined, then updates, then adds."""
+async def test_relist_delivers_deletes_first_and_adds_last():
+    """When a list replaces the store, it should deliver deletes, then quarantines, then updates, and then adds."""
     bench = Bench()
     lives = [good(obj(name, 1)) for name in ("gone", "turns-bad", "changed", "reborn", "same")]
     await bench.relist(*lives, bad(obj("bad", 1)))
@@ -160,7 +162,7 @@ async def test_relist_order():
 
 
 async def test_store_is_final_before_handlers():
-    """When a change is told, it should find the store, every index and the namespaces as they are after it."""
+    """When a change is delivered, it should already be in the store, in every index and in its namespace."""
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
     lister: Lister[KubeObject] = Lister(WIDGETS, {"": bench.cache})
@@ -251,7 +253,7 @@ class Opaque:
         "the same bytes by list and by watch",
     ],
 )
-def test_unchanged(old: Item, new: Item, same: bool):
+def test_object_is_unchanged_only_with_equal_version_and_content(old: Item, new: Item, same: bool):
     """When an object comes again, it should be unchanged only with the same non-empty version and content."""
     assert unchanged(old, new) is same
 
@@ -259,13 +261,13 @@ def test_unchanged(old: Item, new: Item, same: bool):
 @pytest.mark.parametrize(
     ("one", "other", "same"), [("a", "b", False), ("a", "a", True), ("", "b", True), ("a", "", True)]
 )
-def test_same_object(one: str, other: str, same: bool):
-    """When both uids are known and differ, it should be another object; never on an unknown uid."""
+def test_only_differing_known_uids_mean_a_recreated_object(one: str, other: str, same: bool):
+    """When two UIDs are both known and differ, it should treat the object as recreated, and otherwise not."""
     assert is_recreated(good(obj("x", 1, one)).uid, good(obj("x", 2, other)).uid) is not same
 
 
-async def test_list_before_it_is_published():
-    """When a list is still coming, nothing of it should be seen."""
+async def test_unfinished_list_is_invisible():
+    """When a list is still arriving, it should show none of its objects to readers or handlers."""
     bench = Bench()
     await bench.relist(GOOD1)
     bench.told()
@@ -281,7 +283,7 @@ async def test_list_before_it_is_published():
     assert bench.told() == [("delete", "a 1", "unknown"), ("add", "b 2")]
 
 
-async def test_one_key_twice_in_a_list():
+async def test_later_duplicate_in_a_list_wins():
     """When pages bring one key twice, it should be one object, the later one."""
     bench = Bench()
     await bench.relist(good(obj("a", 1)), bad(obj("a", 2)), good(obj("a", 3)))
@@ -363,8 +365,8 @@ def test_indexes_are_exact(steps: list):
     run(main())
 
 
-async def test_index_added_while_a_list_is_built(monkeypatch: pytest.MonkeyPatch):
-    """When an index is added between two slices of building a list, it should be complete in the new state."""
+async def test_index_added_during_a_relist_is_complete(monkeypatch: pytest.MonkeyPatch):
+    """When an index is added while a list is being loaded, it should cover all objects of that list."""
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(f"a{n}", 1, tags=["old"])) for n in range(5)))
@@ -382,7 +384,7 @@ async def test_index_added_while_a_list_is_built(monkeypatch: pytest.MonkeyPatch
         assert entries(bench.cache, f"i{number}") == expected(bench.cache, by_spec("tags"))
 
 
-async def test_index_name_taken():
+async def test_duplicate_index_name_is_rejected():
     """When an index of that name exists, a second should be refused and the first left alone."""
     bench = Bench()
     bench.cache.add_index("tag", by_spec("tags"))
@@ -401,8 +403,8 @@ async def test_index_name_taken():
     ],
     ids=["raises", "no strings", "one string"],
 )
-async def test_broken_index_function(function: Callable, caplog: pytest.LogCaptureFixture):
-    """When an index function fails for an object, it should be stored, under no value of it, and logged once."""
+async def test_object_is_stored_although_its_index_function_fails(function: Callable, caplog: pytest.LogCaptureFixture):
+    """When an index function fails for an object, it should store the object unindexed, and log the error once."""
     bench = Bench()
     bench.cache.add_index("broken", lambda one: ["fine"] if one["spec"].get("ok") else function(one))
     bench.cache.add_index("other", lambda _: ["all"])
@@ -439,7 +441,7 @@ async def test_bug_of_an_index_function_does_not_flood_the_log(caplog: pytest.Lo
 
 @pytest.mark.parametrize("by", ["watch", "relist"])
 async def test_failures_of_objects_that_are_gone_are_forgotten(by: str):
-    """When an object goes whose index failed, nothing should be remembered of it."""
+    """When an object whose index function failed is deleted, it should forget that failure."""
     bench = Bench()
 
     def broken(_: object) -> list[str]:
@@ -465,7 +467,7 @@ def fast_switching():
     sys.setswitchinterval(before)
 
 
-async def test_readers_in_threads(fast_switching: None):
+async def test_readers_in_threads_see_a_consistent_store(fast_switching: None):
     """When threads read while objects change and lists are replaced, none should see an exception, an object that is absent
     for a moment, or half a list.
     """
@@ -530,10 +532,8 @@ async def test_readers_in_threads(fast_switching: None):
 @pytest.mark.parametrize(
     "decode", [None, KubeObject.to_dict, lambda one: one["spec"]["n"]], ids=["none", "dict", "a part"]
 )
-async def test_a_gateway_that_writes_json_anew(decode: Callable | None) -> None:
-    """When each list comes in another order, with spaces, no handler should hear of an update; when something differs under the
-    same version, it should.
-    """
+async def test_reformatted_json_causes_no_update(decode: Callable | None) -> None:
+    """When a gateway reorders and reformats the JSON of each list, it should deliver updates only for real differences."""
     fake = FakeListerWatcher(WIDGETS)
     for number in range(3):
         fake.create(f"o{number}", {"n": number, "m": {"x": 1, "y": [1.0, True]}})
@@ -587,16 +587,18 @@ def index(function: Callable[[Any], Any]) -> IndexData[Any]:
     [(["x", "y"], {"x", "y"}), (("x",), {"x"}), ({"x"}, {"x"}), (iter(["x"]), {"x"}), ([], set()), (None, set())],
     ids=["list", "tuple", "set", "iterator", "nothing", "None"],
 )
-def test_values(found: Any, values: set[str], caplog: pytest.LogCaptureFixture) -> None:
-    """When a function returns strings, or None for none, the object should be under them, without a word."""
+def test_object_is_indexed_under_the_returned_strings(
+    found: Any, values: set[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an index function returns strings or None, it should index the object accordingly, and log nothing."""
     data = index(lambda _: found)
     data.put(good(obj("a")))
     assert set(data.buckets) == values
     assert caplog.records == []
 
 
-def test_none_takes_an_object_out() -> None:
-    """When a function that had a value has none any more, the object should be under no value."""
+def test_none_removes_an_object_from_the_index() -> None:
+    """When an index function starts to return None for an object, it should remove that object from the index."""
     data = index(lambda one: ["x"] if one["spec"].get("on") else None)
     data.put(good(obj("a", 1, on=True)))
     data.put(good(obj("a", 2)))
@@ -614,8 +616,12 @@ def test_none_takes_an_object_out() -> None:
     ],
     ids=["dict", "string", "number", "None inside", "bytes"],
 )
-def test_what_is_no_list_of_strings(found: Any, said: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function returns something else, the log should name the index and what to write, with one traceback for all."""
+def test_wrong_result_of_an_index_function_is_logged_once(
+    found: Any, said: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an index function does not return a list of strings, it should log the index and the fix, with one
+    traceback.
+    """
     data = index(lambda _: found)
     with caplog.at_level(logging.ERROR):
         for name in "abc":
@@ -632,15 +638,15 @@ def test_what_is_no_list_of_strings(found: Any, said: str, caplog: pytest.LogCap
 
 @pytest.mark.parametrize("wrapped", [lambda text: text, lambda text: {text: text}, lambda text: [text.encode()]])
 def test_no_secret_is_quoted(wrapped: Callable[[str], Any], caplog: pytest.LogCaptureFixture) -> None:
-    """When what is returned may come of a Secret, no text of it should stand in the log."""
+    """When an index function returns a wrong value for a Secret, it should keep that value out of the log."""
     data = index(lambda _: wrapped("planted"))
     data.put(good(obj("a")))
     assert "must return a list of strings" in caplog.text
     assert "planted" not in "".join(line for line in caplog.text.splitlines() if line.startswith("TypeError"))
 
 
-def test_any_mapping() -> None:
-    """When a mapping that is no dict is returned, it should be refused as well: its values would be lost."""
+def test_mapping_from_an_index_function_is_rejected() -> None:
+    """When an index function returns any kind of mapping, it should reject it, because its values would be lost."""
 
     class Pairs(Mapping[str, int]):
         def __getitem__(self, key: str) -> int:
@@ -660,8 +666,8 @@ def test_any_mapping() -> None:
 # ---------------------------------------------------------------------- the cache
 
 
-async def test_versions():
-    """When good, bad and deleted objects and bookmarks come, each should move the version; an empty one should not."""
+async def test_every_event_advances_the_cache_version():
+    """When any event or bookmark has a resource version, it should advance the cache's version, and otherwise not."""
     bench = Bench()
     await bench.relist(good(obj("a")))
     cache = bench.cache
@@ -678,14 +684,14 @@ async def test_versions():
 
 
 @pytest.mark.parametrize("version", ["", "abc", "10a"])
-async def test_a_version_without_order_reaches_nothing(version: str):
-    """When the server's versions are no decimals, no version should count as reached."""
+async def test_non_decimal_version_is_never_reached(version: str):
+    """When the server's resource versions are not decimal numbers, it should never report a version as reached."""
     bench = Bench()
     bench.cache.version = version
     assert not bench.cache.reached(1)
 
 
-async def test_an_event_without_a_key():
+async def test_event_without_a_key_makes_the_cache_incomplete():
     """When an event of the stream has no usable key, the cache should be incomplete until the next list."""
     bench = Bench()
     await bench.relist(good(obj("a")))
@@ -696,8 +702,8 @@ async def test_an_event_without_a_key():
     assert bench.cache.state.unidentifiable == 0
 
 
-async def test_resync_beside_changes(monkeypatch: pytest.MonkeyPatch):
-    """When objects change while a resync is under way, no handler should be told of a state that is over."""
+async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.MonkeyPatch):
+    """When objects change during a resync, it should not deliver their outdated states."""
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
@@ -712,8 +718,8 @@ async def test_resync_beside_changes(monkeypatch: pytest.MonkeyPatch):
     assert [word for word, *_ in bench.told()] == ["delete", "update", "quarantined"]
 
 
-async def test_waiting():
-    """When a condition comes true, its waiters should go on; a waiter that is cancelled should leave nothing behind."""
+async def test_waiters_are_woken_and_cleaned_up():
+    """When a condition becomes true, it should wake its waiters, and keep no record of a cancelled one."""
     bench = Bench()
     cache = bench.cache
     await cache.wait(lambda: True)
@@ -731,7 +737,7 @@ async def test_waiting():
 
 
 async def test_many_handlers_share_the_objects():
-    """When several handlers are told of one change, they should all get the stored object itself."""
+    """When several handlers receive a change, it should give them all the stored object, without copies."""
     bench = Bench()
     others = [bench.join(), bench.join()]
     await bench.relist(good(obj("a")))

@@ -52,8 +52,8 @@ class Changes(list[tuple[str, str]]):
     context: AbstractContextManager[None]
 
 
-async def test_list_withholds_the_bad_one_and_passes_the_others_as_they_came():
-    """When one object of a page is bad, it should be withheld and the others be the very same objects."""
+async def test_list_quarantines_only_the_invalid_object():
+    """When one object of a page is invalid, it should quarantine that object, and pass the others on unchanged."""
     good = [widget("a", spec={"drainTimeout": "10m"}), widget("c", spec={"drainTimeout": None})]
     source = degraded([good[0], bad("b", "92"), good[1]])
     page = await source.list(FIRST)
@@ -69,8 +69,8 @@ async def test_list_withholds_the_bad_one_and_passes_the_others_as_they_came():
 
 
 @pytest.mark.parametrize("spec", ['{"drainTimeout":"1m","other":NaN}', '{"drainTimeout":"1m"', ""])
-async def test_a_source_that_does_not_know_json(spec):
-    """When another source brings an object whose text is no JSON, it should be withheld like any bad one."""
+async def test_object_with_malformed_json_is_quarantined(spec):
+    """When a custom source yields an object whose bytes are not JSON, it should quarantine that object."""
     raw = b'{"metadata":{"name":"b","namespace":"team-a"},"spec":%b}' % spec.encode()
     broken = Item("team-a/b", "u", "1", {}, KubeObject(raw, "b", "team-a", "u", "1"))
     source = degraded([widget("a"), broken, widget("c")], events=[broken])
@@ -78,12 +78,14 @@ async def test_a_source_that_does_not_know_json(spec):
     assert shape(await receive(source)) == ["-b"]
 
 
-async def test_page_passes_on_everything_else():
+async def test_page_keeps_its_version_and_continue_token():
+    """When a page is validated, it should keep its resource version, continue token and count of unidentifiable items."""
     page = await degraded(Page([widget("a")], "77", "more", 3)).list(FIRST)
     assert (page.resource_version, page.continue_token, page.unidentifiable) == ("77", "more", 3)
 
 
-async def test_decoded_value_stands_in_the_item():
+async def test_item_holds_the_decoded_value():
+    """When `decode` is given, it should put its result into the item, and quarantine an object for which it raises."""
     source = degraded(
         [widget("a", labels={"x": "y"}), widget("b", spec=[])], decode=lambda obj: obj["spec"].get("n", 7)
     )
@@ -100,7 +102,7 @@ async def test_decoded_value_stands_in_the_item():
     assert "AttributeError" in source.quarantine["team-a/b"].summary
 
 
-async def test_one_entry_names_every_bad_field():
+async def test_one_entry_names_every_invalid_field():
     """When checks and decoder find different fields, one entry should name them all, each once."""
 
     def decode(obj: KubeObject) -> None:
@@ -128,7 +130,11 @@ async def test_one_entry_names_every_bad_field():
     ],
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
-async def test_exception_is_a_problem_of_that_object(role, error):
+async def test_exception_quarantines_only_that_object(role, error):
+    """When a check or `decode` raises an error for one object, it should quarantine only that one, without a fix
+    command.
+    """
+
     def judge(obj: KubeObject) -> list[Problem]:
         if obj.name == "b":
             raise error
@@ -145,7 +151,9 @@ async def test_exception_is_a_problem_of_that_object(role, error):
     ids=lambda e: type(e).__name__,
 )
 @pytest.mark.parametrize("role", ["decode", "checks"])
-async def test_what_says_nothing_about_the_object_propagates(role, error):
+async def test_error_unrelated_to_the_object_propagates(role, error):
+    """When a check or `decode` raises an error such as MemoryError, it should propagate it and quarantine nothing."""
+
     def judge(obj: KubeObject) -> list[Problem]:
         raise error
 
@@ -163,7 +171,9 @@ async def _returned(call: object) -> BaseException | None:
     return None
 
 
-async def test_endless_nesting_is_the_objects_own_problem():
+async def test_recursion_error_quarantines_the_object():
+    """When `decode` raises RecursionError, it should quarantine the object as nested too deeply."""
+
     def deep(obj: KubeObject) -> object:
         return deep(obj)
 
@@ -188,14 +198,17 @@ async def _generator(obj: KubeObject):
 @pytest.mark.parametrize(
     "function", [_coroutine_function, functools.partial(_coroutine_function), _Callable(), _generator, 7]
 )
-def test_coroutine_functions_are_refused(function):
+def test_coroutine_functions_are_rejected(function):
+    """When a check or `decode` is not a synchronous function, it should raise TypeError."""
     with pytest.raises(TypeError, match=r"must be a (synchronous )?function"):
         DegradedListerWatcher(Scripted(), decode=function)
     with pytest.raises(TypeError, match=r"must be a (synchronous )?function"):
         DegradedListerWatcher(Scripted(), checks=[function])
 
 
-async def test_a_coroutine_in_disguise_is_refused_when_it_shows():
+async def test_decode_that_returns_a_coroutine_raises_type_error():
+    """When a plain `decode` function returns a coroutine, it should raise TypeError."""
+
     def decode(obj: KubeObject) -> object:
         return _coroutine_function(obj)
 
@@ -203,12 +216,14 @@ async def test_a_coroutine_in_disguise_is_refused_when_it_shows():
         await degraded([widget("a")], decode=decode).list(FIRST)
 
 
-def test_two_degraded_wrappers_over_each_other():
+def test_nested_wrappers_are_rejected():
+    """When a DegradedListerWatcher wraps another one, it should raise TypeError."""
     with pytest.raises(TypeError, match="pass all checks to a single one"):
         DegradedListerWatcher(degraded(), checks=[])
 
 
 def test_a_quarantine_belongs_to_one_wrapper():
+    """When a second wrapper is given the same quarantine, it should raise ValueError."""
     quarantine = Quarantine()
     assert degraded(quarantine=quarantine).quarantine is quarantine
     with pytest.raises(ValueError, match="is already used by"):
@@ -251,7 +266,9 @@ async def test_every_list_validates_a_quarantined_object():
 
 
 async def test_repaired_bytes_under_the_same_version_recover():
-    """When the bytes change and the version does not (a repaired conversion webhook), it should judge again."""
+    """When an object's content changes but its version does not, as after a webhook is fixed, it should validate it
+    again.
+    """
     changed = widget("b", "5", {"drainTimeout": "1m"})
     source = degraded([bad("b", "5")], [changed])
     changes = told(source.quarantine)
@@ -260,7 +277,8 @@ async def test_repaired_bytes_under_the_same_version_recover():
     assert changes == [("added", "b"), ("recovered", "b")]
 
 
-async def test_watch_judges_each_event_alone():
+async def test_watch_validates_each_event_separately():
+    """When a watched object becomes invalid and valid again, it should withhold only the invalid events."""
     events = [
         widget("x", "2"),
         bad("x", "3"),
@@ -280,7 +298,8 @@ async def test_watch_judges_each_event_alone():
     assert found[3].entry.first_seen == found[1].entry.first_seen
 
 
-async def test_sixty_edits_of_a_bad_object_cost_no_request():
+async def test_edits_of_an_invalid_object_cause_no_request():
+    """When an invalid object is edited sixty times, it should send no extra request, and notify subscribers once."""
     source = degraded(events=[bad("x", str(i), annotations={"n": str(i)}) for i in range(60)])
     changes = told(source.quarantine)
     found = await receive(source)
@@ -298,7 +317,10 @@ async def test_sixty_edits_of_a_bad_object_cost_no_request():
         ({}, {"finalizers": ["f"]}),
     ],
 )
-async def test_what_a_finalizers_owner_needs_is_a_change(before, after):
+async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after):
+    """When a quarantined object's finalizers or deletion timestamp change, it should notify subscribers, but not for
+    labels.
+    """
     source = degraded(
         events=[bad("x", "1", **before), bad("x", "2", **after), bad("x", "3", labels={"a": "b"}, **after)]
     )
@@ -308,7 +330,8 @@ async def test_what_a_finalizers_owner_needs_is_a_change(before, after):
     assert source.quarantine["team-a/x"].metadata.labels == {"a": "b"}
 
 
-async def test_deleted_is_never_judged_and_clears_the_entry():
+async def test_deletion_is_not_validated_and_clears_the_entry():
+    """When an invalid object is deleted, it should pass the event on, and clear the quarantine entry."""
     gone = bad("x", "3").object
     source = degraded(events=[bad("x", "2"), Deleted("team-a/x", "u-x", "3", gone)])
     changes = told(source.quarantine)
@@ -319,6 +342,8 @@ async def test_deleted_is_never_judged_and_clears_the_entry():
 
 
 async def test_last_state_that_does_not_decode_is_none():
+    """When the final state of a deleted object cannot be decoded, it should pass the deletion on without that state."""
+
     def decode(obj: KubeObject) -> str:
         return str(obj["spec"]["tier"])
 
@@ -332,6 +357,8 @@ async def test_last_state_that_does_not_decode_is_none():
 
 
 async def test_memory_error_while_decoding_a_last_state_propagates():
+    """When `decode` raises MemoryError for a deleted object, it should propagate that error."""
+
     def decode(obj: KubeObject) -> None:
         raise MemoryError
 
@@ -339,7 +366,8 @@ async def test_memory_error_while_decoding_a_last_state_propagates():
         await receive(degraded(events=[Deleted("team-a/x", "u-x", "3", widget("x").object)], decode=decode))
 
 
-async def test_deletion_of_an_earlier_life_leaves_the_entry_of_the_next():
+async def test_deletion_of_another_uid_keeps_the_entry():
+    """When a DELETED event has another UID than the quarantined object, it should keep the entry."""
     source = degraded(events=[bad("x", "2", uid="B"), Deleted("team-a/x", "A", "1", None)])
     await receive(source)
     assert source.quarantine["team-a/x"].uid == "B"
@@ -348,15 +376,16 @@ async def test_deletion_of_an_earlier_life_leaves_the_entry_of_the_next():
 @pytest.mark.parametrize(
     ("second", "end"), [(bad("x", "2", uid="B"), [("added", "x")]), (widget("x", "2", uid="B"), [])]
 )
-async def test_another_uid_is_another_life(second, end):
-    """When the key comes with another uid, the first life should be deleted, never recovered or changed."""
+async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
+    """When a quarantined key arrives with a new UID, it should report the old object as deleted, not as recovered."""
     source = degraded(events=[bad("x", "1", uid="A"), second])
     changes = told(source.quarantine)
     await receive(source)
     assert changes == [("added", "x"), ("deleted", "x"), *end]
 
 
-async def test_what_the_source_withholds_is_recorded_and_passed_on_with_the_recorded_entry():
+async def test_object_withheld_by_the_source_is_quarantined():
+    """When the wrapped source withholds an object, it should record it in the quarantine, and pass on that entry."""
     below = DegradedListerWatcher(Scripted([bad("x")]), checks=[DURATION])
     (withheld,) = (await below.list(FIRST)).items
     later = evolve(withheld, entry=evolve(withheld.entry, problems=(Problem((), "", "invalid UTF-8"),)))
@@ -369,7 +398,8 @@ async def test_what_the_source_withholds_is_recorded_and_passed_on_with_the_reco
     assert changes == [("added", "x"), ("changed", "x"), ("recovered", "x")]
 
 
-async def test_complete_relist_clears_what_it_has_not_brought():
+async def test_relist_clears_the_entries_of_missing_objects():
+    """When a complete list lacks a quarantined object, it should clear that entry as deleted."""
     source = degraded([bad("k"), bad("m")], [bad("m"), widget("n")])
     changes = told(source.quarantine)
     await source.list(FIRST)
@@ -383,6 +413,7 @@ def pages(*parts: object) -> list[Page]:
 
 
 async def test_only_the_last_page_completes_a_list():
+    """When a list has several pages, it should clear the entries of missing objects only after the last page."""
     source = degraded([bad("k"), bad("m"), bad("z")], *pages([bad("k")], [widget("a")], [bad("m")]))
     await source.list(FIRST)
     for token, left in (("", {"k", "m", "z"}), ("t1", {"k", "m", "z"}), ("t2", {"k", "m"})):
@@ -399,7 +430,8 @@ async def test_probe_of_one_item_clears_nothing():
     assert len(source.quarantine) == 2
 
 
-async def test_relist_that_dies_half_way_clears_nothing_and_the_next_one_starts_afresh():
+async def test_failed_relist_clears_no_entry():
+    """When a list fails halfway, it should clear no entry, and not count its pages towards the next list."""
     source = degraded(
         [bad("k"), bad("m"), bad("z")],
         *pages([bad("k")], ApiError("x", status=410))[:1],
@@ -416,7 +448,8 @@ async def test_relist_that_dies_half_way_clears_nothing_and_the_next_one_starts_
     assert {key[-1] for key in source.quarantine} == {"z", "m"}
 
 
-async def test_page_asked_for_twice_still_completes():
+async def test_retried_page_still_completes_the_list():
+    """When the last page is retried after an error, it should still clear the entries of missing objects."""
     first, second = pages([bad("k")], [bad("m")])
     source = degraded([bad("k"), bad("m"), bad("z")], first, OSError("reset"), second)
     await source.list(FIRST)
@@ -428,6 +461,7 @@ async def test_page_asked_for_twice_still_completes():
 
 
 async def test_page_of_an_unknown_list_clears_nothing():
+    """When a page has a continue token that the wrapper has not seen, it should clear no entry."""
     source = degraded([bad("k")], [widget("a")])
     await source.list(FIRST)
     await source.list(ListOptions(continue_token="who knows"))
@@ -435,6 +469,7 @@ async def test_page_of_an_unknown_list_clears_nothing():
 
 
 async def test_two_consumers_listing_at_a_time_do_not_mix():
+    """When two paginated lists overlap, it should track the objects of each list separately."""
     answers = [Page([bad("k")], "1", "A1"), Page([bad("m")], "1", "B1"), Page([bad("m")], "1", ""), Page([], "2", "")]
     source = degraded([bad("k"), bad("m"), bad("z")], *answers, [])
     await source.list(FIRST)
@@ -448,8 +483,8 @@ async def test_two_consumers_listing_at_a_time_do_not_mix():
     assert not source.quarantine
 
 
-async def test_list_is_not_believed_about_what_a_watch_has_told_since_it_began():
-    """When another consumer's watch reports a bad object while a LIST is under way, the older LIST should not clear it."""
+async def test_older_list_keeps_an_entry_from_a_newer_watch():
+    """When a watch quarantines an object during a LIST, it should not clear that entry at the end of the LIST."""
     source = degraded(*pages([], []), events=[bad("new", "101")])
     await source.list(FIRST)
     await receive(source)
@@ -458,13 +493,15 @@ async def test_list_is_not_believed_about_what_a_watch_has_told_since_it_began()
 
 
 async def test_remembered_lists_are_bounded():
+    """When a hundred lists are abandoned, it should remember the progress of only sixteen."""
     source = degraded(*(Page([bad("k")], "1", f"t{i}") for i in range(100)))
     for _ in range(100):
         await source.list(FIRST)
     assert len(source._unfinished) == 16
 
 
-async def test_streaming_list_clears_at_the_marked_bookmark():
+async def test_streaming_list_clears_entries_at_its_final_bookmark():
+    """When a streaming list reaches its final bookmark, it should clear the entries of missing objects."""
     events = [
         bad("m", "5"),
         Bookmark("6"),
@@ -480,7 +517,8 @@ async def test_streaming_list_clears_at_the_marked_bookmark():
     assert changes == [("deleted", "k"), ("added", "z")]
 
 
-async def test_streaming_list_that_breaks_before_the_mark_clears_nothing():
+async def test_unfinished_streaming_list_clears_nothing():
+    """When a streaming list fails before its final bookmark, it should clear no entry."""
     source = degraded([bad("k")], events=[widget("a"), Bookmark("6"), OSError("reset")])
     await source.list(FIRST)
     with pytest.raises(OSError, match="reset"):
@@ -489,6 +527,7 @@ async def test_streaming_list_that_breaks_before_the_mark_clears_nothing():
 
 
 async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
+    """When an ordinary watch receives an initial-events-end bookmark, it should clear no entry."""
     source = degraded([bad("k")], events=[Bookmark("7", initial_events_end=True)])
     await source.list(FIRST)
     await receive(source)
@@ -505,7 +544,8 @@ async def test_marked_bookmark_of_a_plain_watch_clears_nothing():
         ApiError("decode failed", status=500),
     ],
 )
-async def test_trouble_of_the_server_is_never_taken_for_bad_data(error):
+async def test_server_error_quarantines_nothing(error):
+    """When a list or watch fails, it should raise that error without retrying, and quarantine nothing."""
     source = degraded(error, events=[error])
     with pytest.raises(type(error)):
         await source.list(FIRST)
@@ -515,7 +555,8 @@ async def test_trouble_of_the_server_is_never_taken_for_bad_data(error):
     assert len(source._source.calls) == 2
 
 
-async def test_too_many_bad_objects_refuse_the_complete_list_only():
+async def test_max_entries_fails_only_a_complete_list():
+    """When more than `max_entries` objects are invalid, it should fail the list at its last page, but not fail a watch."""
     quarantine = Quarantine(max_entries=1)
     source = degraded(
         *pages([bad("a"), bad("b")], []),
@@ -536,7 +577,8 @@ async def test_too_many_bad_objects_refuse_the_complete_list_only():
     assert not isinstance(quarantine.failure, TooManyBadObjectsError)
 
 
-async def test_too_many_bad_objects_refuse_a_streaming_list_too():
+async def test_max_entries_fails_a_streaming_list():
+    """When a streaming list has more than `max_entries` invalid objects, it should raise TooManyBadObjectsError."""
     source = degraded(
         events=[bad("a"), bad("b"), Bookmark("7", initial_events_end=True)], quarantine=Quarantine(max_entries=1)
     )
@@ -544,7 +586,8 @@ async def test_too_many_bad_objects_refuse_a_streaming_list_too():
         await receive(source, streaming=True)
 
 
-async def test_long_pages_let_others_have_a_turn(monkeypatch):
+async def test_slow_page_yields_to_the_event_loop(monkeypatch):
+    """When a page takes long to validate, it should let other tasks run in between."""
     turns = 0
 
     async def other() -> None:
@@ -571,6 +614,8 @@ async def test_long_pages_let_others_have_a_turn(monkeypatch):
 
 
 async def test_leaving_the_watch_leaves_nothing_behind():
+    """When the caller leaves the watch's block, it should end the stream and its background task."""
+
     async def endless():
         n = 0
         while True:
@@ -587,7 +632,9 @@ async def test_leaving_the_watch_leaves_nothing_behind():
         await anext(events)
 
 
-async def test_cancelled_watch_ends_at_once_and_says_cancelled():
+async def test_cancelled_watch_leaves_no_task():
+    """When a silent watch is cancelled, it should raise CancelledError, and leave no task running."""
+
     async def silent():
         await asyncio.Event().wait()
         yield
@@ -601,14 +648,15 @@ async def test_cancelled_watch_ends_at_once_and_says_cancelled():
     assert asyncio.all_tasks() == before
 
 
-async def test_error_of_the_body_comes_out_as_it_is():
+async def test_error_in_the_watch_block_propagates():
+    """When the body of the watch's `async with` block raises an error, it should propagate unchanged."""
     with pytest.raises(ApiError, match="410"):
         async with degraded(events=[]).watch(WatchOptions(resource_version="1")):
             raise ApiError("gone", status=410)
 
 
-async def test_the_fix_command_heals_and_the_object_comes_in_by_itself():
-    """When the command's values are filled in and it is run, the object should come out of the quarantine by a watch."""
+async def test_fix_command_readmits_the_object_without_a_relist():
+    """When the fix command is run with correct values, it should readmit the object through the running watch."""
     fake = FakeListerWatcher(WIDGETS)
     fake.create(
         "a", {"limits": {"example.test/gpu": "two"}, "groups": [{"wait": "1m"}, {"wait": 0}], "drainTimeout": "1"}
@@ -633,7 +681,7 @@ async def test_the_fix_command_heals_and_the_object_comes_in_by_itself():
 
 
 async def test_nothing_of_a_secret_leaks(caplog):
-    """When a Secret is bad, its values should stand in no log, repr, exception or command."""
+    """When a Secret is invalid, it should keep its values out of logs, reprs, exceptions and commands."""
     planted = "cGxhbnRlZA=="
     secrets = Resource.parse("secrets.v1")
 
@@ -692,10 +740,11 @@ class _Other:
 
 
 async def test_unknown_events_pass():
-    """When a source of one's own yields something else, it should pass unchanged."""
+    """When a custom source yields an event of an unknown type, it should pass it on unchanged."""
     event = _Other("5")
     assert await receive(degraded(events=[event])) == [event]
 
 
-def test_transitions_are_words():
+def test_transitions_convert_to_lowercase_strings():
+    """When a Transition is converted to a string, it should be its name in lower case."""
     assert [str(t) for t in Transition] == ["added", "changed", "recovered", "deleted"]

@@ -59,12 +59,14 @@ async def open_watch(quarantine: Quarantine, seconds: float, items: object = ())
         {"max_bytes": -1},
     ],
 )
-def test_limits_that_cannot_be(options):
+def test_invalid_limits_are_rejected(options):
+    """When a limit is out of range, it should raise ValueError with the argument's name."""
     with pytest.raises(ValueError, match=next(iter(options))):
         Quarantine(**options)
 
 
-async def test_it_is_a_read_only_mapping():
+async def test_quarantine_is_a_read_only_mapping():
+    """When a quarantine is used as a mapping, it should support lookups but no assignment."""
     quarantine = claimed()
     assert not quarantine
     assert quarantine is not None
@@ -76,7 +78,8 @@ async def test_it_is_a_read_only_mapping():
     assert "1 objects" in repr(quarantine)
 
 
-async def test_reading_while_it_changes():
+async def test_entries_can_be_cleared_during_iteration():
+    """When entries are cleared during an iteration, it should continue over a snapshot."""
     quarantine = claimed()
     for name in "abc":
         quarantine.record(bad(name), [PROBLEM])
@@ -92,6 +95,7 @@ async def test_reading_while_it_changes():
 
 
 async def test_dates_are_aware_and_injectable():
+    """When an object is seen again, it should advance only `last_seen`, using the given clock or else UTC."""
     moments = iter(datetime(2026, 1, 1, tzinfo=UTC) + timedelta(days=n) for n in range(9))
     quarantine = claimed(now=lambda: next(moments))
     entry = quarantine.record(bad("a"), [PROBLEM])
@@ -105,7 +109,8 @@ async def test_dates_are_aware_and_injectable():
     assert Quarantine()._now().tzinfo is UTC
 
 
-async def test_subscribers_hear_of_every_change_and_do_no_harm(caplog):
+async def test_failing_subscriber_does_not_affect_the_others(caplog):
+    """When one subscriber raises an error, it should still notify the others of every change."""
     quarantine = claimed()
     heard: list[str] = []
 
@@ -123,7 +128,8 @@ async def test_subscribers_hear_of_every_change_and_do_no_harm(caplog):
     assert len([line for line in lines(caplog) if "a subscriber of the quarantine failed on added" in line]) == 1
 
 
-async def test_subscriber_that_unsubscribes_itself():
+async def test_subscriber_can_unsubscribe_in_its_callback():
+    """When a subscriber unsubscribes in its callback, it should not be called again."""
     quarantine = claimed()
     heard: list[object] = []
     context = quarantine.subscribe(lambda change: (heard.append(change), context.__exit__(None, None, None)))
@@ -133,14 +139,17 @@ async def test_subscriber_that_unsubscribes_itself():
     assert len(heard) == 1
 
 
-def test_coroutine_function_as_subscriber():
+def test_async_subscriber_is_rejected():
+    """When a subscriber is a coroutine function, it should raise TypeError that suggests a queue."""
+
     async def callback(change: object) -> None: ...
 
     with pytest.raises(TypeError, match=r"synchronous function.*asyncio\.Queue"):
         Quarantine().subscribe(callback)
 
 
-async def test_bytes_past_the_budget_go_oldest_first_and_terminating_last():
+async def test_max_bytes_drops_the_oldest_json_first():
+    """When the entries exceed `max_bytes`, it should drop the oldest JSON first, and that of terminating objects last."""
     quarantine = claimed(max_bytes=3 * 250)
 
     def sized(name: str, metadata: dict[str, object]) -> Item[KubeObject]:
@@ -160,14 +169,16 @@ def _kept(entry: object) -> bool:
     return entry.content.raw is not None
 
 
-async def test_object_larger_than_the_whole_budget():
+async def test_object_larger_than_max_bytes_keeps_no_json():
+    """When one object exceeds `max_bytes`, it should drop its JSON, and not assume later that it is unchanged."""
     quarantine = claimed(max_bytes=10)
     entry = quarantine.record(bad("a"), [PROBLEM])
     assert not _kept(entry)
     assert quarantine.known_bad(bad("a")) is None, "what cannot be compared is looked at again"
 
 
-async def test_budget_is_given_back():
+async def test_cleared_entry_frees_its_share_of_max_bytes():
+    """When an entry is cleared, it should stop counting towards `max_bytes`, but stay readable for its holder."""
     size = len(bad("a").object.raw)
     quarantine = claimed(max_bytes=size)
     for _ in range(3):
@@ -177,7 +188,8 @@ async def test_budget_is_given_back():
         assert entry.to_dict(), "whoever still holds the entry can read it"
 
 
-async def test_first_sight_names_everything_an_operator_needs(caplog):
+async def test_first_log_line_has_the_object_field_and_fix(caplog):
+    """When an object is quarantined, it should log its name, the field, the value, the reason and the fix command."""
     quarantine = Quarantine()
     await open_watch(quarantine, 1, [bad("b", "92")])
     (record,) = caplog.records
@@ -193,6 +205,7 @@ async def test_first_sight_names_everything_an_operator_needs(caplog):
 
 
 async def test_logger_name_is_a_parameter(caplog):
+    """When a logger's name is given, it should log to that logger."""
     await open_watch(Quarantine(logger="mine"), 1, [bad("b")])
     assert [record.name for record in caplog.records] == ["mine"]
 
@@ -229,8 +242,8 @@ def _times(caplog: pytest.LogCaptureFixture) -> list[float]:
     return times
 
 
-async def test_an_object_that_is_not_fixed_is_neither_forgotten_nor_repeated_per_watch(caplog):
-    """When every watch ends after 30 s for 200 rounds, the lines should follow the interval and not the rounds."""
+async def test_reminders_are_independent_of_watch_restarts(caplog):
+    """When every watch ends after 30 s, it should log one reminder per interval, and not one per watch."""
     items = [bad(f"w{n}", value="1d") for n in range(20)]
     rounds = [[]] * 200
     rounds[0] = items
@@ -259,6 +272,7 @@ async def test_an_object_that_is_not_fixed_is_neither_forgotten_nor_repeated_per
 
 
 async def test_starting_to_terminate_is_logged_at_once(caplog):
+    """When a quarantined object starts terminating, it should log that at once, and only once."""
     quarantine = Quarantine()
     await open_watch(quarantine, 1, [bad("b"), bad("b", "2"), bad("b", "3", **DYING), bad("b", "4", **DYING)])
     assert ["terminating" in line for line in lines(caplog)] == [False, True]
@@ -274,20 +288,21 @@ async def test_starting_to_terminate_is_logged_at_once(caplog):
     ],
 )
 async def test_line_names_the_finalizers_that_are_left(caplog, finalizers, words):
-    """When an object waits for its finalizers, the line should tell whose they are: fixing may free nothing."""
+    """When a quarantined object is terminating, it should log its remaining finalizers."""
     await open_watch(Quarantine(), 1, [bad("b", **DYING | {"finalizers": finalizers})])
     (line,) = lines(caplog)
     assert line.startswith(f"Widget team-a/b{words}")
 
 
 async def test_terminating_at_first_sight_is_logged_once(caplog):
+    """When an object is already terminating when it is quarantined, it should log a single line that says so."""
     await open_watch(Quarantine(), 1, [bad("b", **DYING), bad("b", "2", **DYING)])
     (line,) = lines(caplog)
     assert "terminating" in line
 
 
 async def test_lists_remind_where_no_watch_can_be_opened(caplog):
-    """When the source can only be listed, a bad object should still have a line per interval."""
+    """When the source can only be listed, it should still log one reminder per interval for an invalid object."""
     source = DegradedListerWatcher(Scripted(*[[bad("b")]] * 20), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(20):
         await source.list(ListOptions())
@@ -295,8 +310,8 @@ async def test_lists_remind_where_no_watch_can_be_opened(caplog):
     assert events(caplog) == ["first", *["reminder"] * 6]
 
 
-async def test_nobody_is_reminded_of_what_cannot_be_seen(caplog):
-    """When the server is away for an hour and the object was fixed meanwhile, no line should say that it is still bad."""
+async def test_no_reminder_is_logged_during_an_outage(caplog):
+    """When an object is fixed during an outage of an hour, it should log no reminder that the object is still invalid."""
     outage = [OSError("away")] * 60
     source = DegradedListerWatcher(
         Scripted([bad("b")], *outage, [widget("b")]), checks=[checks.duration("spec.drainTimeout")]
@@ -311,6 +326,7 @@ async def test_nobody_is_reminded_of_what_cannot_be_seen(caplog):
 
 
 async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(caplog):
+    """When a reminder falls due while no watch is open, it should log it once the next watch opens."""
     source = DegradedListerWatcher(Scripted([bad("b")]), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
     await asyncio.sleep(3600)
@@ -327,8 +343,8 @@ async def test_what_fell_due_during_an_outage_is_logged_at_the_next_open_watch(c
     assert [record.quarantine_event for record in caplog.records] == ["first", "reminder"]
 
 
-async def test_list_names_terminating_objects_first_and_counts_all_within_the_budget(caplog):
-    """When a thousand objects are bad, a hundred should be named, terminating ones first, and the rest be counted."""
+async def test_list_logs_a_hundred_objects_with_terminating_ones_first(caplog):
+    """When a thousand objects are invalid, it should log a hundred, terminating ones first, and then the total."""
     items = [bad(f"w{n:03}") for n in range(990)] + [bad(f"dying{n}", **DYING) for n in range(10)]
     source = DegradedListerWatcher(Scripted(items, items), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
@@ -341,7 +357,8 @@ async def test_list_names_terminating_objects_first_and_counts_all_within_the_bu
     )
 
 
-async def test_every_one_of_many_gets_its_line_in_time_within_the_budget(caplog):
+async def test_every_object_is_eventually_logged_within_the_rate_limit(caplog):
+    """When 250 objects are invalid, it should eventually log each of them, with at most 100 lines per interval."""
     quarantine = Quarantine(remind_every=100.0)
     times = _times(caplog)
     await open_watch(quarantine, 400, [bad(f"w{n:03}") for n in range(250)])
@@ -354,13 +371,15 @@ async def test_every_one_of_many_gets_its_line_in_time_within_the_budget(caplog)
     assert max(b - a for a, b in itertools.pairwise(later)) >= 1, "spread over the interval"
 
 
-async def test_one_record_when_it_recovers(caplog):
+async def test_recovery_is_logged_once(caplog):
+    """When a quarantined object is fixed, it should log one warning that it has recovered."""
     await open_watch(Quarantine(), 1, [bad("b"), widget("b", "2"), widget("b", "3")])
     (line,) = lines(caplog, logging.WARNING)
     assert line == "Widget team-a/b has recovered and is no longer withheld"
 
 
-async def test_gone_is_not_recovered(caplog):
+async def test_deletion_is_not_logged_as_a_recovery(caplog):
+    """When a quarantined object is deleted, it should log that it is gone, and stop its reminders."""
     source = DegradedListerWatcher(Scripted([bad("b")], []), checks=[checks.duration("spec.drainTimeout")])
     await source.list(ListOptions())
     await source.list(ListOptions())
@@ -370,7 +389,8 @@ async def test_gone_is_not_recovered(caplog):
     assert len(lines(caplog)) == 1
 
 
-async def test_object_that_turns_good_and_bad_again_and_again_does_not_flood_the_log(caplog):
+async def test_flapping_object_does_not_flood_the_log(caplog):
+    """When an object flaps between valid and invalid a hundred times, it should log only a few lines."""
     flapping = [item for n in range(100) for item in (bad("b", f"{n}a"), widget("b", f"{n}b"))]
     await open_watch(Quarantine(), 1000, [*flapping, bad("b", "last")])
     assert events(caplog) == ["first", "recovered", "first", *["reminder"] * 3]
@@ -395,8 +415,10 @@ BAD, GOOD, GONE = bad("b"), widget("b"), Deleted("team-a/b", "u-b", "9", None)
          ["first", "recovered", "first", "first", "recovered"], []),
     ],
 )  # fmt: skip
-async def test_the_last_word_about_an_object_is_true(caplog, changes, at_once, later):
-    """When an object turns good, bad or goes again and again, the log should never end with the contrary."""
+async def test_last_log_line_matches_the_state_of_the_object(caplog, changes, at_once, later):
+    """When an object is repeatedly fixed, broken or deleted, it should end with a log line that matches its final
+    state.
+    """
     quarantine = Quarantine()
     watch = asyncio.create_task(open_watch(quarantine, 500, changes))
     await asyncio.sleep(1)
@@ -409,8 +431,10 @@ async def test_the_last_word_about_an_object_is_true(caplog, changes, at_once, l
     assert events(caplog) == [*at_once, *later]
 
 
-async def test_an_end_that_was_held_back_is_logged_in_time(caplog):
-    """When no object is bad any more, the end of one should be logged one interval after its last line, and not later."""
+async def test_rate_limited_recovery_is_logged_after_one_interval(caplog):
+    """When the rate limit delays the line about a recovery, it should log it after one interval, even if nothing is
+    invalid.
+    """
     after: list[str] = []
 
     async def changes():
@@ -432,8 +456,10 @@ async def test_an_end_that_was_held_back_is_logged_in_time(caplog):
     [([BAD], ["recovered", "first"]), ([GOOD], ["recovered"]), ([], ["recovered"])],
     ids=["bad", "good", "gone"],
 )
-async def test_an_end_that_was_held_back_is_logged_by_the_next_request(caplog, then, logged):
-    """When no watch was open as an end fell due, it should be logged before anything else is."""
+async def test_rate_limited_recovery_is_logged_by_the_next_request(caplog, then, logged):
+    """When a delayed line about a recovery falls due while no watch is open, it should log it first at the next
+    request.
+    """
     source = DegradedListerWatcher(Scripted(*[[BAD], [GOOD]] * 2, then), checks=[checks.duration("spec.drainTimeout")])
     for _ in range(4):
         await source.list(ListOptions())
@@ -443,8 +469,8 @@ async def test_an_end_that_was_held_back_is_logged_by_the_next_request(caplog, t
     assert events(caplog) == ["first", "recovered", "first", *logged]
 
 
-async def test_an_object_that_goes_on_flapping_is_followed_for_one_round_per_interval(caplog):
-    """When an object turns good and bad for four intervals, each should have one line that it is well and one that it is not."""
+async def test_flapping_object_logs_one_pair_of_lines_per_interval(caplog):
+    """When an object keeps flapping, it should log one recovery and one quarantine in each interval."""
 
     async def flapping():
         for n in range(1200):
@@ -465,6 +491,7 @@ def events(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_log_lines_are_short_single_and_printable(caplog):
+    """When objects have huge values or control characters, it should still log short, printable, single lines."""
     hostile = KubeObject(bad("b").object.raw, "b\n\x1b[31m" + "n" * 5000, "team\u202ea", "u\n", "7\r")
     item = Item(hostile.key, hostile.uid, hostile.resource_version, {}, hostile)
     wide = bad("wide", value="x" * (2 << 20), annotations={"a": "y" * (2 << 20)})
@@ -488,6 +515,7 @@ async def test_log_lines_are_short_single_and_printable(caplog):
 
 
 async def test_without_a_path_the_line_has_no_command(caplog):
+    """When the decoder does not name the invalid field, it should log why there is no fix command."""
     source = DegradedListerWatcher(Scripted([widget("b")]), decode=lambda obj: obj["spec"]["missing"])
     await source.list(ListOptions())
     (line,) = lines(caplog)
@@ -495,7 +523,8 @@ async def test_without_a_path_the_line_has_no_command(caplog):
     assert "kubectl" not in line
 
 
-async def test_list_that_dies_half_way_has_still_logged_what_it_saw(caplog):
+async def test_failed_list_still_logs_its_invalid_objects(caplog):
+    """When a list fails halfway, it should still log the invalid objects of its earlier pages."""
     from informer.listerwatcher.protocol import Page
 
     source = DegradedListerWatcher(
@@ -508,6 +537,8 @@ async def test_list_that_dies_half_way_has_still_logged_what_it_saw(caplog):
 
 
 def test_resource_without_kind_is_named_by_its_plural(caplog):
+    """When a Resource has no kind, it should log the resource's full name instead."""
+
     async def main() -> None:
         source = DegradedListerWatcher(
             Scripted([bad("b")], resource=Resource("example.test", "v1", "widgets")),

@@ -128,8 +128,8 @@ AnyCourse.TestCase.settings = settings(max_examples=60, stateful_step_count=60, 
 TestAnyCourse = pytest.mark.long(AnyCourse.TestCase)
 
 
-def test_nobody_is_left_out():
-    """When there are more objects than lines, all should be named equally often, spread over the interval."""
+def test_all_objects_are_logged_equally_often():
+    """When more objects are invalid than may be logged per interval, it should take turns, spread over the interval."""
     rig = Rig(lines=10)
     for n in range(30):
         rig.add(f"k{n}")
@@ -144,6 +144,7 @@ def test_nobody_is_left_out():
 
 
 def test_summary_only_while_there_are_more_objects_than_lines():
+    """When more objects are invalid than may be logged, it should log one summary per interval, and otherwise none."""
     rig = Rig(lines=2)
     rig.add("a")
     rig.add("b")
@@ -161,7 +162,8 @@ def test_summary_only_while_there_are_more_objects_than_lines():
     assert "summary" not in {event for _, _, event in rig.written}
 
 
-def test_flapping_leaves_nothing_behind():
+def test_flapping_does_not_grow_the_log_state():
+    """When an object flaps 10,000 times, it should log three lines, and keep only one record of the object."""
     rig = Rig()
     for _ in range(10_000):
         rig.add("a")

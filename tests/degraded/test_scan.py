@@ -13,7 +13,8 @@ CHECKS = [checks.duration("spec.drainTimeout")]
 EXPIRED = ApiError("too old", status=410, reason="Expired")
 
 
-async def test_scan_judges_every_page_and_says_nothing(caplog):
+async def test_scan_validates_every_page_without_logging(caplog):
+    """When invalid objects are on several pages, it should report them all, and log nothing."""
     source = Scripted(Page([widget("a"), bad("b")], "1", "t1", 1), Page([bad("c")], "1", "", 2))
     report = await scan(source, checks=iter(CHECKS))
     assert (report.checked, [entry.key for entry in report.bad], report.unidentifiable) == (
@@ -26,17 +27,20 @@ async def test_scan_judges_every_page_and_says_nothing(caplog):
     assert not caplog.records
 
 
-async def test_scan_with_a_decoder():
+async def test_scan_reports_objects_that_decode_rejects():
+    """When `decode` raises an error for an object, it should report that object as invalid."""
     report = await scan(Scripted([widget("a", spec={"n": 1}), widget("b")]), decode=lambda obj: obj["spec"]["n"])
     assert [entry.key for entry in report.bad] == ["team-a/b"]
 
 
-async def test_empty_collection():
+async def test_scan_of_no_objects_gives_an_empty_report():
+    """When the resource has no objects, it should return an empty report."""
     assert await scan(Scripted([])) == ScanReport(0, (), 0)
 
 
 @pytest.mark.parametrize("error", [EXPIRED, ApiError("Too large resource version: 2, current: 1", status=504)])
-async def test_refused_token_begins_anew_and_counts_nothing_twice(error):
+async def test_rejected_continue_token_restarts_the_scan(error):
+    """When a continue token is rejected, it should restart, finally without pagination, and count no object twice."""
     source = Scripted(
         Page([bad("gone")], "1", "t1"), error, Page([bad("b")], "2", "t1"), error, [bad("b"), widget("c")]
     )
@@ -52,13 +56,14 @@ async def test_refused_token_begins_anew_and_counts_nothing_twice(error):
 
 
 @pytest.mark.parametrize("error", [ApiError("no", status=403), OSError("reset")])
-async def test_trouble_of_the_server_is_raised(error):
+async def test_server_error_is_raised(error):
+    """When the list fails, it should raise that error."""
     with pytest.raises(type(error)):
         await scan(Scripted(error), checks=CHECKS)
 
 
-async def test_pages_that_are_too_large():
-    """When a page is too large, it should be asked for in smaller ones, from where it began."""
+async def test_oversized_page_is_retried_with_a_smaller_limit():
+    """When a page is too large, it should request it again with a smaller limit and the same continue token."""
     too_large = AnswerTooLargeError("too large", reason="AnswerTooLarge")
     source = Scripted(Page([widget("a")], "1", "t1"), too_large, too_large, Page([bad("b")], "1", ""))
     assert (await scan(source, checks=CHECKS)).checked == 2
@@ -71,16 +76,19 @@ async def test_pages_that_are_too_large():
 
 
 async def test_expired_without_pages_is_raised():
+    """When even the unpaginated list gets 410, it should raise that error."""
     with pytest.raises(ApiError, match="410"):
         await scan(Scripted(EXPIRED, EXPIRED, EXPIRED), checks=CHECKS)
 
 
-async def test_degraded_source_is_refused():
+async def test_degraded_source_is_rejected():
+    """When the source is a DegradedListerWatcher, it should raise TypeError."""
     with pytest.raises(TypeError, match="pass all checks to a single one"):
         await scan(DegradedListerWatcher(Scripted([]), checks=CHECKS), checks=CHECKS)
 
 
-async def test_scan_of_many_pages():
+async def test_scan_lists_in_pages_of_500():
+    """When there are 1,100 objects, it should validate them all in three requests."""
     fake = FakeListerWatcher(WIDGETS)
     for n in range(1100):
         fake.create(f"w{n}", {"drainTimeout": "1" if n % 100 == 0 else "1m"})
@@ -88,8 +96,8 @@ async def test_scan_of_many_pages():
     assert (report.checked, len(report.bad), fake.count("list")) == (1100, 11, 3)
 
 
-async def test_pages_without_end():
-    """When a server repeats a page, it should ask for one whole answer in the end, and fail if that is repeated too."""
+async def test_repeated_pages_fall_back_to_an_unpaginated_list():
+    """When the server repeats a page, it should finally list without pagination, and fail if that repeats too."""
     page = Page([widget("a")], "1", "t1")
     assert (await scan(Scripted(*[page] * 4, [widget("a"), widget("b")]))).checked == 2
     with pytest.raises(ApiError, match="repeats itself"):
@@ -97,7 +105,7 @@ async def test_pages_without_end():
 
 
 @pytest.mark.parametrize("seconds", [0, float("nan")])
-async def test_impossible_timeout(seconds):
-    """When no request could have that timeout, it should be refused."""
+async def test_invalid_request_timeout_is_rejected(seconds):
+    """When `request_timeout` is out of range, it should raise ValueError."""
     with pytest.raises(ValueError, match="request_timeout"):
         await scan(Scripted([]), request_timeout=seconds)

@@ -39,6 +39,7 @@ def paths(*judges: object, **options: object) -> list[str]:
 
 
 def test_decoder_adds_what_the_checks_have_not_named():
+    """When the checks and the decoder both find invalid fields, it should report each field once."""
     assert paths(checks.duration("spec.drainTimeout"), decode=decode) == ["spec.drainTimeout", "spec.size"]
     assert paths(checks.duration("spec.drainTimeout"), checks.quantity("spec.size"), decode=decode) == [
         "spec.drainTimeout",
@@ -46,7 +47,9 @@ def test_decoder_adds_what_the_checks_have_not_named():
     ]
 
 
-def test_what_lies_below_or_above_a_named_field_is_an_echo():
+def test_decoder_problem_inside_a_reported_field_is_dropped():
+    """When the decoder rejects a field inside one that a check has reported, it should keep only the check's problem."""
+
     def own(obj: KubeObject) -> list[Problem]:
         return [Problem(("spec",), "{}", "odd")]
 
@@ -54,10 +57,12 @@ def test_what_lies_below_or_above_a_named_field_is_an_echo():
 
 
 def test_same_problem_twice_is_named_once():
+    """When two checks report the same problem, it should keep one."""
     assert paths(checks.duration("spec.drainTimeout"), checks.duration("spec.drainTimeout")) == ["spec.drainTimeout"]
 
 
-def test_good_object_is_the_very_same_without_decode():
+def test_valid_object_is_returned_uncopied_without_decode():
+    """When an object is valid and there is no decoder, it should return that same object."""
     good = KubeObject.parse(b'{"metadata":{"name":"a"}}')
     value, problems = Validator([checks.duration("spec.drainTimeout")], None)(good)
     assert value is good
@@ -66,15 +71,15 @@ def test_good_object_is_the_very_same_without_decode():
 
 @pytest.mark.parametrize("answer", [None, 7, ["text"], [None], "text"])
 def test_check_that_answers_nonsense(answer):
-    """When a check returns no problems but something else, that should be said and not be taken for good."""
+    """When a check returns something other than problems, it should treat the object as invalid, and name the check."""
     (problem,) = Validator([lambda obj: answer], None)(BAD)[1]
     assert problem.path == ()
     assert "test_check_that_answers_nonsense" in problem.reason
 
 
 @pytest.mark.parametrize("path", ["spec.size", ("spec", None), ("spec", 1.5), (b"spec",), ("spec", ["size"])], ids=repr)
-async def test_check_that_writes_a_path_in_another_way(path: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a check names a field by what is no path, the object should be withheld with a hint, and the log be written as ever."""
+async def test_malformed_problem_path_quarantines_with_a_hint(path: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When a check reports a malformed field path, it should quarantine the object with a hint, and log it as usual."""
     source = DegradedListerWatcher(Scripted([bad("a")]), checks=[lambda _: [Problem(path, "1", "odd")]])
     await source.list(ListOptions())
     (entry,) = source.quarantine.values()
@@ -83,8 +88,10 @@ async def test_check_that_writes_a_path_in_another_way(path: Any, caplog: pytest
 
 
 @pytest.mark.parametrize("error", [ValueError, TypeError, LookupError, StopIteration, ZeroDivisionError])
-async def test_rule_that_raises(error: type[Exception]) -> None:
-    """When the rule for a field raises on one object's value, that object alone should be withheld, and its other fields be named."""
+async def test_failing_rule_quarantines_only_that_object(error: type[Exception]) -> None:
+    """When a field's rule raises an error, it should quarantine only that object, and still report its other invalid
+    fields.
+    """
 
     def rule(raw: bytes) -> None:
         if raw == b'"1K"':
@@ -122,7 +129,9 @@ def long_winded(obj: KubeObject) -> object:
     ("function", "where"),
     [(mistaken, mistaken), (mistaken_deeper, mistaken), (in_the_library, in_the_library), (long_winded, long_winded)],
 )
-def test_bug_of_the_program_says_where(function: Callable[[KubeObject], object], where: types.FunctionType) -> None:
+def test_likely_bug_is_reported_with_file_and_line(
+    function: Callable[[KubeObject], object], where: types.FunctionType
+) -> None:
     """When a decoder or a check raises what may be its own bug, the reason should name file and line, and stay short."""
     place = f"(raised at test_validator.py:{where.__code__.co_firstlineno + 1})"
     for judging in (Validator([], function), Validator([function], None)):
@@ -136,15 +145,15 @@ def test_bug_of_the_program_says_where(function: Callable[[KubeObject], object],
     [decode, lambda obj: msgspec.json.decode(b"["), int],
     ids=["a field", "no field", "compiled code"],
 )
-def test_refusal_of_a_decoder_is_no_bug(function: Callable[[KubeObject], object]) -> None:
-    """When a validating decoder refuses the object, or no line of Python did, no place should be named."""
+def test_validation_error_has_no_source_location(function: Callable[[KubeObject], object]) -> None:
+    """When a decoder raises a validation error, or fails outside Python code, it should name no file or line."""
     problems = Validator([], function)(BAD)[1]
     assert problems
     assert all("raised at" not in problem.reason for problem in problems)
 
 
 async def test_bug_shows_nothing_of_a_sensitive_object(caplog: pytest.LogCaptureFixture) -> None:
-    """When a decoder stumbles over a Secret, neither entry nor log should have its text."""
+    """When a decoder fails on a Secret, it should keep the Secret's values out of the entry and the log."""
 
     def stumble(obj: KubeObject) -> object:
         raise ValueError(obj["spec"]["drainTimeout"])
@@ -156,8 +165,8 @@ async def test_bug_shows_nothing_of_a_sensitive_object(caplog: pytest.LogCapture
     assert "hunter2" not in f"{caplog.text} {caplog.records[0].__dict__} {source.quarantine['team-a/a'].problems}"
 
 
-def test_decode_that_returns_nothing() -> None:
-    """When a `return` was forgotten, the object should be withheld, with the reason, and not be cached as None."""
+def test_decode_that_returns_none_quarantines_the_object() -> None:
+    """When `decode` returns None, it should quarantine the object with that reason, instead of caching None."""
     (problem,) = Validator([], lambda obj: None)(BAD)[1]
     assert str(problem) == "decode returned None; is a return missing?"
     assert paths(checks.duration("spec.drainTimeout"), decode=lambda obj: None) == ["spec.drainTimeout"]
@@ -165,12 +174,14 @@ def test_decode_that_returns_nothing() -> None:
 
 
 def test_very_many_problems_are_counted():
+    """When an object has 1,000 problems, it should keep 100, and count the rest."""
     _, problems = Validator([lambda obj: (Problem(("spec", "l", i), "0", "no") for i in range(1000))], None)(BAD)
     assert len(problems) == 101
     assert problems[-1].reason == "and 900 more problems"
 
 
-def test_checks_see_bytes_that_the_compiled_pass_cannot_read():
+def test_malformed_json_is_reported_as_a_problem():
+    """When an object contains NaN, it should report that the object is not valid JSON."""
     raw = KubeObject(b'{"metadata":{"name":"a"},"spec":{"drainTimeout":NaN}}', "a")
     (problem,) = Validator([checks.duration("spec.drainTimeout")], None)(raw)[1]
     assert "not readable as JSON" in problem.reason

@@ -115,7 +115,7 @@ async def test_changes_reach_the_handlers(initial_list) -> None:
     ]
 
 
-async def test_an_empty_source_at_revision_zero() -> None:
+async def test_empty_source_syncs_at_revision_zero() -> None:
     """When the source is empty and its revision is 0, the informer should sync and watch from there."""
     table = Table()
     async with SharedInformer(table.source()) as informer:
@@ -125,7 +125,7 @@ async def test_an_empty_source_at_revision_zero() -> None:
     assert table.watched_from == ["0"]
 
 
-async def test_an_expired_version(caplog: pytest.LogCaptureFixture) -> None:
+async def test_expired_version_causes_a_relist_without_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     """When the watch function raises a 410, the informer should list at once and without a warning."""
     table = Table("a")
     async with SharedInformer(table.source()) as informer:
@@ -137,7 +137,7 @@ async def test_an_expired_version(caplog: pytest.LogCaptureFixture) -> None:
     assert (table.lists, caplog.messages) == (2, [])
 
 
-async def test_pages() -> None:
+async def test_continue_token_is_passed_back_to_the_list_function() -> None:
     """When the list function returns a continue token, it should be called again with that token."""
 
     async def list_objects(options):
@@ -150,7 +150,7 @@ async def test_pages() -> None:
         assert names(informer.lister.list()) == ["a", "b"]
 
 
-async def test_rows_that_change_during_the_conversion() -> None:
+async def test_page_is_a_snapshot_of_a_live_view() -> None:
     """When the items are a live view that changes after the function has returned, the page should be as returned."""
     table = Table(*map(str, range(20)))
     asyncio.get_running_loop().call_soon(table.put, "late")
@@ -158,7 +158,7 @@ async def test_rows_that_change_during_the_conversion() -> None:
     assert (len(page.items), page.resource_version, len(table.rows)) == (20, "20", 21)
 
 
-async def test_values_of_a_database() -> None:
+async def test_database_values_are_converted_without_changing_the_row() -> None:
     """When a row has a datetime, a UUID or a read-only mapping, it should be converted and the row left as it is."""
     meta = MappingProxyType({"name": "a", "uid": UUID(int=1), "resourceVersion": 7, "labels": {"rack": "3"}})
     row = {"metadata": meta, "seen": datetime(2030, 1, 1, tzinfo=UTC), "ports": MappingProxyType({"ssh": 22})}
@@ -181,7 +181,9 @@ async def test_values_of_a_database() -> None:
         ({"metadata": {"name": "a", "namespace": "x"}}, "namespaced=False"),
     ],
 )
-async def test_a_row_without_a_name(row: object, reason: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_rows_without_a_name_are_skipped_and_logged(
+    row: object, reason: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When rows have no usable key, the others should be listed, and one line should give the position and the reason."""
     page = await scripted(host("good"), row, row).list(ListOptions())
     assert ([item.key for item in page.items], page.unidentifiable) == (["good"], 2)
@@ -192,7 +194,7 @@ async def test_a_row_without_a_name(row: object, reason: str, caplog: pytest.Log
 
 
 @pytest.mark.parametrize("number", [7, 0, -1, 2**70, HTTPStatus.OK])
-async def test_integer_keys(number: int) -> None:
+async def test_integer_name_and_namespace_become_strings(number: int) -> None:
     """When a row's name and namespace are integers, they should become strings, and its other fields should not."""
     row = {"metadata": {"name": number, "namespace": number, "uid": number, "resourceVersion": 1}, "id": 7}
     (item,) = (await scripted(row, resource=evolve(HOSTS, namespaced=True)).list(ListOptions())).items
@@ -201,7 +203,7 @@ async def test_integer_keys(number: int) -> None:
 
 @pytest.mark.parametrize("decode", [None, lambda obj: {"port": obj.get("port")}])
 @pytest.mark.parametrize(("options", "port"), [({}, None), ({"partial_deletes": True}, 22)])
-async def test_a_partial_delete(decode, options, port) -> None:
+async def test_partial_deletes_selects_the_delivered_object(decode, options, port) -> None:
     """When a DELETED event has only the identity, `partial_deletes` should decide which object the handlers receive."""
     table, seen = Table(), []
     table.put(1, port=22)
@@ -214,14 +216,14 @@ async def test_a_partial_delete(decode, options, port) -> None:
     assert (removed.object.get("port"), removed.final_state_unknown) == (port, bool(options))
 
 
-async def test_a_forgotten_namespace(caplog: pytest.LogCaptureFixture) -> None:
+async def test_missing_namespace_logs_a_hint(caplog: pytest.LogCaptureFixture) -> None:
     """When the resource is namespaced and the rows are not, the log should name `namespaced=False`."""
     page = await scripted(host(), resource=evolve(HOSTS, namespaced=True)).list(ListOptions())
     assert page.unidentifiable == 1
     assert "Resource(..., namespaced=False)" in caplog.text
 
 
-async def test_an_event_without_a_name(caplog: pytest.LogCaptureFixture) -> None:
+async def test_event_without_a_name_causes_a_relist(caplog: pytest.LogCaptureFixture) -> None:
     """When the metadata function raises for an event, the informer should log that, list again and go on."""
     table = Table("a")
     async with SharedInformer(table.source()) as informer:
@@ -243,7 +245,7 @@ async def test_an_event_without_a_name(caplog: pytest.LogCaptureFixture) -> None
         ({"note": "\ud800"}, "cannot be encoded as JSON: UnicodeEncodeError"),
     ],
 )
-async def test_a_row_that_cannot_be_converted(columns, problem: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_unconvertible_row_is_quarantined(columns, problem: str, caplog: pytest.LogCaptureFixture) -> None:
     """When a row has a name but no version or no JSON form, it should be quarantined, not deleted, until it is fixed."""
     table, seen = Table("a", "b"), Replay()
     async with SharedInformer(table.source()) as informer:
@@ -260,7 +262,7 @@ async def test_a_row_that_cannot_be_converted(columns, problem: str, caplog: pyt
     assert [problem in message for message in caplog.messages] == [True, True], "one for the event, one for the list"
 
 
-async def test_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
+async def test_errors_reveal_no_values_of_a_sensitive_resource(caplog: pytest.LogCaptureFixture) -> None:
     """When the resource is sensitive, neither the metadata function's error nor an ERROR event should be quoted."""
     error = {"type": "ERROR", "object": {"code": 500, "message": "hunter2"}}
     source = scripted(
@@ -282,7 +284,7 @@ def as_a_whole(_obj):
     [{"checks": [checks.duration("timeout")]}, {"checks": [as_a_whole]}, {"decode": lambda one: one["absent"]}],
     ids=["a field", "a whole object", "no field"],
 )
-async def test_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> None:
+async def test_quarantined_row_gets_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> None:
     """When the wrapper quarantines a row, neither the log nor the entry should offer a kubectl command."""
     wrapper = DegradedListerWatcher(scripted(host(timeout="1")), **options)
     await wrapper.list(ListOptions())
@@ -291,7 +293,7 @@ async def test_no_kubectl_command(options, caplog: pytest.LogCaptureFixture) -> 
     assert "kubectl" not in caplog.text
 
 
-async def test_an_overdue_list(caplog: pytest.LogCaptureFixture) -> None:
+async def test_hanging_list_function_is_cancelled_and_retried(caplog: pytest.LogCaptureFixture) -> None:
     """When the list function hangs, it should be cancelled and retried, with an error that names it."""
     delays = [HOUR, 0]
 
@@ -305,7 +307,7 @@ async def test_an_overdue_list(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("suppressed", [(), (asyncio.CancelledError,)], ids=["cancelled", "suppresses it"])
-async def test_an_overdue_watch(suppressed, caplog: pytest.LogCaptureFixture) -> None:
+async def test_hanging_watch_function_fails_the_watch(suppressed, caplog: pytest.LogCaptureFixture) -> None:
     """When the watch function hangs, each watch should fail with an error that names it, and never confirm the cache."""
     table = Table("a")
 
@@ -324,7 +326,7 @@ async def test_an_overdue_watch(suppressed, caplog: pytest.LogCaptureFixture) ->
     assert "keeps waiting" not in caplog.text
 
 
-async def test_a_timeout_of_the_function_itself() -> None:
+async def test_timeout_error_of_a_function_propagates() -> None:
     """When a function raises a TimeoutError of its own, that error should be passed on."""
 
     async def list_objects(_options):
@@ -349,7 +351,7 @@ async def test_the_generator_is_closed() -> None:
     assert closed == [True]
 
 
-async def test_bookmarks_and_errors() -> None:
+async def test_bookmark_and_error_events_work_as_in_kubernetes() -> None:
     """When the function yields a BOOKMARK or an ERROR, they should mean what they do in the Kubernetes API."""
     bookmark = {"type": "BOOKMARK", "object": {"metadata": {"resourceVersion": 9}}}
     assert await receive(scripted(events=[bookmark], metadata=metadata)) == [Bookmark("9")]
@@ -369,7 +371,7 @@ async def test_bookmarks_and_errors() -> None:
         ({"items": [], "metadata": {"resourceVersion": 3.0}}, "must be a string or an integer"),
     ],
 )
-async def test_a_list_of_the_wrong_shape(result: object, fault: str) -> None:
+async def test_malformed_list_result_stops_the_informer(result: object, fault: str) -> None:
     """When the list function returns another shape, the informer should end with an error that shows the right one."""
     with pytest.raises(TypeError, match=rf"must return \{{'items'.*{fault}"):
         async with SharedInformer(scripted(result=result)):
@@ -386,13 +388,13 @@ async def test_a_list_of_the_wrong_shape(result: object, fault: str) -> None:
         ({"type": "ERROR", "object": {}}, "an invalid event of type 'ERROR'; .* integer 'code'"),
     ],
 )
-async def test_an_event_of_the_wrong_shape(event: object, outline: str) -> None:
+async def test_malformed_event_raises(event: object, outline: str) -> None:
     """When the watch function yields another shape, it should raise instead of losing the change."""
     with pytest.raises(TypeError, match=f"the watch function of .* yielded {outline}"):
         await receive(scripted(events=[event]))
 
 
-async def test_functions_of_the_wrong_kind() -> None:
+async def test_unsuitable_functions_are_rejected() -> None:
     """When a function is of the wrong kind or takes other arguments, the error should say what is needed."""
     table = Table()
     with pytest.raises(TypeError, match="list_objects must accept 1 positional argument"):
@@ -405,7 +407,7 @@ async def test_functions_of_the_wrong_kind() -> None:
         await receive(ListWatch(HOSTS, table.list, table.list))
 
 
-async def test_unrelated_attribute_of_a_source(caplog: pytest.LogCaptureFixture) -> None:
+async def test_in_cluster_attribute_does_not_disable_fix_commands(caplog: pytest.LogCaptureFixture) -> None:
     """When a source has an `in_cluster` flag of its own, as many clients do, it should still get kubectl commands."""
     source = FakeListerWatcher(WIDGETS)
     source.in_cluster = False

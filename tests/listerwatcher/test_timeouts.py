@@ -15,8 +15,10 @@ from tests.support import WIDGETS
 
 @pytest.mark.parametrize("initial_list", ["list", "stream"])
 @pytest.mark.parametrize(("options", "delay"), [({}, 119), ({"request_timeout": 400}, 399)])
-async def test_slow_server(initial_list: Any, options: dict[str, Any], delay: int) -> None:
-    """When each answer begins just in time, later pages and watches included, it should give up none."""
+async def test_responses_just_within_the_timeout_are_accepted(
+    initial_list: Any, options: dict[str, Any], delay: int
+) -> None:
+    """When every page and watch responds just before the timeout, it should abandon none of them."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for number in range(501):
             server.create(WIDGETS, {"metadata": {"name": f"w{number}", "namespace": "shop"}})
@@ -29,8 +31,8 @@ async def test_slow_server(initial_list: Any, options: dict[str, Any], delay: in
             assert informer.health.last_error is None
 
 
-async def test_too_slow() -> None:
-    """When an answer takes too long, the error should name the setting."""
+async def test_timeout_error_names_request_timeout() -> None:
+    """When a response takes too long, it should report an error that names `request_timeout`."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match(), faults.Delay(121))
         informer = factory.informer(WIDGETS)
@@ -39,15 +41,17 @@ async def test_too_slow() -> None:
 
 
 @pytest.mark.parametrize("seconds", [0, float("nan"), float("inf")])
-def test_impossible_timeout(seconds: float) -> None:
-    """When no request could have that timeout, it should be refused."""
+def test_invalid_request_timeout_is_rejected(seconds: float) -> None:
+    """When `request_timeout` is out of range, it should raise ValueError."""
     with pytest.raises(ValueError, match="request_timeout"):
         InformerOptions(request_timeout=seconds)
 
 
 @pytest.mark.parametrize("scope", [{"namespace": "other"}, {"label_selector": "app=db"}, {"shard": Shard(0, 1000)}])
-async def test_nothing_matches(scope: dict[str, Any]) -> None:
-    """When a stream brings only what is filtered out, it should go on, before and after its list is complete."""
+async def test_filtered_events_keep_a_stream_alive(scope: dict[str, Any]) -> None:
+    """When a stream delivers only objects that are filtered out, it should count as alive, during its list and
+    afterwards.
+    """
     foreign = [faults.Wait(5), event("ADDED", widget())] * 15
     mark = {"resourceVersion": "9", "annotations": {"k8s.io/initial-events-end": "true"}}
     bookmarks = [faults.Wait(5), event("BOOKMARK", {"metadata": mark})] * 4

@@ -36,7 +36,7 @@ async def server() -> AsyncIterator[FakeApiServer]:
         yield server
 
 
-async def test_pages_that_a_filter_empties(server: FakeApiServer) -> None:
+async def test_pages_emptied_by_a_filter_do_not_fail_the_list(server: FakeApiServer) -> None:
     """When a filter leaves nothing of a hundred pages, it should not take that for a server that repeats itself."""
     for name in [*range(101), "z"]:
         server.create(WIDGETS, {"metadata": {"name": f"{name}", "namespace": "shop"}})
@@ -47,7 +47,7 @@ async def test_pages_that_a_filter_empties(server: FakeApiServer) -> None:
         assert (await scan(OnlyZ(ApiListerWatcher(api, WIDGETS)))).checked == 1
 
 
-async def test_repeated_pages_behind_a_filter(server: FakeApiServer) -> None:
+async def test_repeated_pages_are_detected_behind_a_filter(server: FakeApiServer) -> None:
     """When the server repeats an object that is filtered out, under ever new tokens, it should still give up the list."""
     for token in range(110):
         body = {"metadata": {"resourceVersion": "5", "continue": f"t{token}"}, "items": [widget()]}
@@ -70,8 +70,8 @@ async def test_options_are_plain_values(server: FakeApiServer) -> None:
 
 @pytest.mark.parametrize("optional", [False, True])
 @pytest.mark.parametrize("end", [End.RESET, End.STALL])
-async def test_half_a_list(server: FakeApiServer, end: End, *, optional: bool) -> None:
-    """When a list breaks off, it should have decoded the objects as they arrived, and tell no handler of them."""
+async def test_failed_list_reaches_no_handler(server: FakeApiServer, end: End, *, optional: bool) -> None:
+    """When a list fails halfway, it should have decoded its objects as they arrived, but deliver none to a handler."""
     server.create(WIDGETS, {"metadata": {"name": "z"}})
     half = json.dumps({"items": [widget(f"w{number}") for number in range(20)]}, separators=(",", ":")).encode()[:-50]
     server.faults.add(match("list"), faults.Script(half, faults.Wait(1), end))
