@@ -114,7 +114,7 @@ class Bench:
             collected.add(event)
         await collected.publish(str(self._version))
 
-    def told(self, queue: DeltaQueue[KubeObject] | None = None) -> list[tuple[object, ...]]:
+    def delivered(self, queue: DeltaQueue[KubeObject] | None = None) -> list[tuple[object, ...]]:
         return [short(change) for change in drain(self.queue if queue is None else queue)]
 
     @property

@@ -82,7 +82,7 @@ def page(version: str, *names: str, token: str = "") -> Page[KubeObject]:
     return Page([item(name, version) for name in names], version, token)
 
 
-def marked(version: str) -> Bookmark:
+def final_bookmark(version: str) -> Bookmark:
     return Bookmark(version, initial_events_end=True)
 
 

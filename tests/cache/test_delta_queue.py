@@ -193,7 +193,7 @@ async def test_merging_leaves_the_net_change_of_an_object(known: list, pending: 
         drain(queue)
     put(queue, bench, *pending)
     queue._compact()
-    assert bench.told(queue) == left
+    assert bench.delivered(queue) == left
 
 
 async def test_no_merging_up_to_the_limit():
@@ -205,7 +205,7 @@ async def test_no_merging_up_to_the_limit():
     put(queue, bench, A1, A2, A3)
     assert (len(queue), saved) == (3, [])
     put(queue, bench, good(obj("a", 4)))
-    assert (bench.told(queue), saved) == ([("add", "a 4")], [3])
+    assert (bench.delivered(queue), saved) == ([("add", "a 4")], [3])
 
 
 async def test_merged_change_keeps_its_place_in_the_queue():
@@ -219,7 +219,7 @@ async def test_merged_change_keeps_its_place_in_the_queue():
     for version in range(2, 9):
         put(queue, bench, good(obj("c", version)), good(obj("b", version)), good(obj("a", version)))
     queue._compact()
-    assert [name for _, name in bench.told(queue)] == ["a 8", "b 8", "c 8"]
+    assert [name for _, name in bench.delivered(queue)] == ["a 8", "b 8", "c 8"]
 
 
 async def test_merging_does_not_delay_has_synced():
@@ -233,8 +233,8 @@ async def test_merging_does_not_delay_has_synced():
     for version in range(2, 9):
         put(queue, bench, good(obj("c", version)), good(obj("a", version)))
     queue._compact()
-    told = [entry and short(entry.change) for entry in queue.take()]
-    assert told == [("add", "a 8", "initial"), ("add", "b 1", "initial"), None, ("add", "c 8")]
+    delivered = [entry and short(entry.change) for entry in queue.take()]
+    assert delivered == [("add", "a 8", "initial"), ("add", "b 1", "initial"), None, ("add", "c 8")]
 
 
 async def test_max_backlog_applies_again_after_a_large_initial_list():
@@ -279,7 +279,7 @@ async def test_only_objects_of_the_first_list_are_initial():
         None,
     ]
     await bench.relist(A1, B1)
-    assert bench.told() == [("add", "b 1")]
+    assert bench.delivered() == [("add", "b 1")]
 
 
 async def test_large_list_is_merged_only_with_a_second_list():
@@ -290,7 +290,7 @@ async def test_large_list_is_merged_only_with_a_second_list():
     merges: list[int] = []
     names = "abcdef"
     await bench.relist(*(good(obj(name, 1)) for name in names))
-    bench.told()
+    bench.delivered()
     queue: DeltaQueue[KubeObject] = DeltaQueue(2, merges.append)
     queue.snapshot(bench.cache.state)
     drain(queue)
@@ -302,7 +302,7 @@ async def test_large_list_is_merged_only_with_a_second_list():
     assert merges == []
     await bench.relist(*(good(obj(name, 4)) for name in names))
     assert merges == [7]
-    assert bench.told(queue) == [("update", f"{name} 1", f"{name} 4") for name in names]
+    assert bench.delivered(queue) == [("update", f"{name} 1", f"{name} 4") for name in names]
     bench.cache.apply(good(obj("a", 5)))
     bench.cache.apply(good(obj("a", 6)))
     bench.cache.apply(good(obj("a", 7)))

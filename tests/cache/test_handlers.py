@@ -424,13 +424,13 @@ async def test_new_handler_receives_every_object_once(when: str):
     """
     fake = source("a", "b")
     fake.create("bad", {"timeout": "1"})
-    told: list = []
+    delivered: list = []
     handler = None
 
     async def on_change(change) -> None:
         assert handler is not None
         assert not handler.has_synced
-        told.append(short(change)[0])
+        delivered.append(short(change)[0])
         await asyncio.sleep(5)
 
     informer = SharedInformer(degraded(fake))
@@ -448,9 +448,9 @@ async def test_new_handler_receives_every_object_once(when: str):
         assert not handler.has_synced
         await asyncio.sleep(10)
         assert handler.has_synced
-        assert sorted(told) == ["add", "add", "quarantined"]
+        assert sorted(delivered) == ["add", "add", "quarantined"]
         if when == "after the sync":
-            assert told == ["add", "add", "quarantined"]
+            assert delivered == ["add", "add", "quarantined"]
 
 
 async def test_handler_of_an_empty_cache_syncs_without_a_call():

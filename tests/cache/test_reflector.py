@@ -25,8 +25,8 @@ from tests.cache.reflecting import (
     AnyServer,
     Source,
     deleted,
+    final_bookmark,
     item,
-    marked,
     page,
     running,
     withheld,
@@ -270,9 +270,11 @@ ROWS: list[Row] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("answers", "requests", "told"), [row[1:] for row in ROWS], ids=[row[0] for row in ROWS])
+@pytest.mark.parametrize(
+    ("answers", "requests", "store_calls"), [row[1:] for row in ROWS], ids=[row[0] for row in ROWS]
+)
 async def test_scripted_responses_cause_the_expected_requests(
-    answers: list[Any], requests: list[tuple[float, str]], told: list[str]
+    answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
     """When the server responds as scripted, it should send the expected requests at the expected times, and update the
     store.
@@ -280,26 +282,26 @@ async def test_scripted_responses_cause_the_expected_requests(
     async with running(Source([*answers])) as one:
         await one.until(890)
         assert one.source.calls == [(pytest.approx(time), text) for time, text in requests]
-        assert [call.rstrip() for call in one.store.calls] == [call.rstrip() for call in told]
+        assert [call.rstrip() for call in one.store.calls] == [call.rstrip() for call in store_calls]
         assert not one.source.answers
 
 
 STREAMED: list[Row] = [
     (
         "marked",
-        [[item("a", "7"), item("b", "3"), marked("10"), item("c", "11")]],
+        [[item("a", "7"), item("b", "3"), final_bookmark("10"), item("c", "11")]],
         [STREAM, (0, "WATCH '11'")],
         ["all 10: a b", "item c 11"],
     ),
-    ("empty", [[marked("10"), ...]], [STREAM, (300, "WATCH '10'")], ["all 10:"]),
-    ("withheld before the mark is present", [[item("a", "7"), withheld("b", "8"), marked("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: a b!"]),
-    ("bad, then good before the mark", [[withheld("b", "8"), item("b", "9"), marked("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: b"]),
-    ("deleted before the mark is gone", [[item("a", "7"), item("b", "8"), deleted("a", "9"), marked("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: b"]),
-    ("a mark without version", [[item("a", "7"), marked("")], [marked("10")]], [STREAM, (0.8, "STREAM ''"), (0.8, "WATCH '10'")], ["all 10:"]),
-    ("a bookmark without the mark does not end it", [[item("a", "7"), Bookmark("8"), item("b", "9"), marked("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: a b"]),
+    ("empty", [[final_bookmark("10"), ...]], [STREAM, (300, "WATCH '10'")], ["all 10:"]),
+    ("withheld before the mark is present", [[item("a", "7"), withheld("b", "8"), final_bookmark("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: a b!"]),
+    ("bad, then good before the mark", [[withheld("b", "8"), item("b", "9"), final_bookmark("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: b"]),
+    ("deleted before the mark is gone", [[item("a", "7"), item("b", "8"), deleted("a", "9"), final_bookmark("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: b"]),
+    ("a mark without version", [[item("a", "7"), final_bookmark("")], [final_bookmark("10")]], [STREAM, (0.8, "STREAM ''"), (0.8, "WATCH '10'")], ["all 10:"]),
+    ("a bookmark without the mark does not end it", [[item("a", "7"), Bookmark("8"), item("b", "9"), final_bookmark("10")]], [STREAM, (0, "WATCH '10'")], ["all 10: a b"]),
     (
         "a broken stream starts anew",
-        [[item("a", "7"), Bookmark("8"), ApiError("reset")], [item("b", "9"), marked("10")]],
+        [[item("a", "7"), Bookmark("8"), ApiError("reset")], [item("b", "9"), final_bookmark("10")]],
         [STREAM, (0.8, "STREAM ''"), (0.8, "WATCH '10'")],
         ["all 10: b"],
     ),
@@ -330,7 +332,7 @@ STREAMED: list[Row] = [
         [STREAM, (65, "LIST '' 500"), (65, "WATCH '10'"), (65, "LIST '' 500")],
         ["all 10: a"],
     ),
-    ("59 s of silence", [[59, item("a", "7"), 59, marked("10"), 200, item("b", "11")]], [STREAM, (318, "WATCH '11'")], ["all 10: a", "item b 11"]),
+    ("59 s of silence", [[59, item("a", "7"), 59, final_bookmark("10"), 200, item("b", "11")]], [STREAM, (318, "WATCH '11'")], ["all 10: a", "item b 11"]),
     (
         "may list but not watch",
         [ApiError("no", status=403), START, ApiError("no", status=403)],
@@ -339,25 +341,25 @@ STREAMED: list[Row] = [
     ),
     (
         "overloaded",
-        [ApiError("no", status=429), ApiError("no", status=429), [item("a", "7"), marked("10")]],
+        [ApiError("no", status=429), ApiError("no", status=429), [item("a", "7"), final_bookmark("10")]],
         [STREAM, (0.8, "STREAM ''"), (2.4, "STREAM ''"), (2.4, "WATCH '10'")],
         ["all 10: a"],
     ),
     (
         "expired later",
-        [[item("a", "7"), marked("10")], EXPIRED, [item("b", "19"), marked("20")]],
+        [[item("a", "7"), final_bookmark("10")], EXPIRED, [item("b", "19"), final_bookmark("20")]],
         [STREAM, (0, "WATCH '10'"), (0, "STREAM ''"), (0, "WATCH '20'")],
         ["all 10: a", "all 20: b"],
     ),
     (
         "an event lost later",
-        [[marked("10"), StreamBrokenError("x")], [item("b", "19"), marked("20")]],
+        [[final_bookmark("10"), StreamBrokenError("x")], [item("b", "19"), final_bookmark("20")]],
         [STREAM, (0.8, "STREAM '10'"), (0.8, "WATCH '20'")],
         ["all 10:", "all 20: b"],
     ),
     (
         "broken right after the mark: no unmarked end",
-        [[marked("10"), ApiError("reset")], [StreamBrokenError("x")], [ApiError("reset")], [marked("20")]],
+        [[final_bookmark("10"), ApiError("reset")], [StreamBrokenError("x")], [ApiError("reset")], [final_bookmark("20")]],
         [STREAM, (0.8, "WATCH '10'"), (2.4, "STREAM '10'"), (5.6, "STREAM '10'"), (5.6, "WATCH '20'")],
         ["all 10:", "all 20:"],
     ),
@@ -365,16 +367,16 @@ STREAMED: list[Row] = [
 
 
 @pytest.mark.parametrize(
-    ("answers", "requests", "told"), [row[1:] for row in STREAMED], ids=[row[0] for row in STREAMED]
+    ("answers", "requests", "store_calls"), [row[1:] for row in STREAMED], ids=[row[0] for row in STREAMED]
 )
 async def test_streaming_list_is_published_or_falls_back(
-    answers: list[Any], requests: list[tuple[float, str]], told: list[str]
+    answers: list[Any], requests: list[tuple[float, str]], store_calls: list[str]
 ) -> None:
     """When a streaming list responds as scripted, it should publish it at its final bookmark, or fall back to a LIST."""
     async with running(Source([*answers]), initial_list="stream") as one:
         await one.until(590)
         assert one.source.calls == [(pytest.approx(time), text) for time, text in requests]
-        assert one.store.calls == told
+        assert one.store.calls == store_calls
         assert not one.source.answers
 
 
@@ -420,7 +422,7 @@ async def test_unidentifiable_objects_are_counted() -> None:
         await one.until(1)
         assert one.store.unidentifiable == 4
     async with running(
-        Source([[Bookmark("7", unidentifiable=1), item("a", "8"), marked("10")]]), initial_list="stream"
+        Source([[Bookmark("7", unidentifiable=1), item("a", "8"), final_bookmark("10")]]), initial_list="stream"
     ) as one:
         await asyncio.sleep(1)
         assert one.store.unidentifiable == 1
@@ -435,7 +437,7 @@ async def test_unidentifiable_objects_are_counted() -> None:
     [
         ([5, START], "list"),
         ([5, Page([], "10")], "list"),
-        ([[5, item("a", "7"), marked("10"), FOREVER]], "stream"),
+        ([[5, item("a", "7"), final_bookmark("10"), FOREVER]], "stream"),
     ],
 )
 async def test_store_error_during_a_list_stops_the_reflector(
@@ -476,7 +478,11 @@ async def test_cancellation_at_any_point_leaves_nothing_open(
     """When the reflector is cancelled in any iteration of the event loop, it should stop at once and close its watch."""
     answers = {
         "list": [page("10", "a", token="t"), page("10", "b"), [item("c", "11"), item("d", "12")], EXPIRED, START],
-        "stream": [[item("a", "9"), marked("10"), item("c", "11")], EXPIRED, [item("a", "9"), marked("20")]],
+        "stream": [
+            [item("a", "9"), final_bookmark("10"), item("c", "11")],
+            EXPIRED,
+            [item("a", "9"), final_bookmark("20")],
+        ],
     }[initial_list]
     source = Source([*answers])
     before = asyncio.all_tasks()

@@ -19,7 +19,7 @@ from informer.core.resource import Resource
 from informer.health.metrics import Recorder
 from informer.health.status import ConnectionStatus
 from informer.listerwatcher.protocol import ListOptions, Page, WatchOptions
-from tests.cache.reflecting import EXPIRED, ReflectorStore, item, marked, page
+from tests.cache.reflecting import EXPIRED, ReflectorStore, final_bookmark, item, page
 from tests.support import WIDGETS
 
 SEEDS = range(12)
@@ -71,7 +71,7 @@ class Server:
 
     async def _events(self, options: WatchOptions) -> AsyncIterator[Any]:
         if options.send_initial_events:
-            yield marked(str(math.ceil(now())))
+            yield final_bookmark(str(math.ceil(now())))
         for elapsed in range(3, int(options.timeout) + 3, 3):
             await asyncio.sleep(3)
             if self.down or elapsed >= self.cut_after:

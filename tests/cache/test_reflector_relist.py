@@ -19,8 +19,8 @@ from tests.cache.reflecting import (
     STREAM,
     AnyServer,
     Source,
+    final_bookmark,
     item,
-    marked,
     page,
     running,
 )
@@ -111,9 +111,9 @@ async def test_cancelled_relist_leaves_the_reflector_running() -> None:
 async def test_relist_uses_a_new_streaming_list() -> None:
     """When `relist` is called with streaming lists on, it should start a new stream, after any that is in progress."""
     answers = [
-        [item("a", "1"), 20, marked("10"), FOREVER],
-        [item("b", "19"), marked("20"), FOREVER],
-        [item("c", "29"), marked("30"), FOREVER],
+        [item("a", "1"), 20, final_bookmark("10"), FOREVER],
+        [item("b", "19"), final_bookmark("20"), FOREVER],
+        [item("c", "29"), final_bookmark("30"), FOREVER],
     ]
     async with running(Source(answers), initial_list="stream") as one:
         await one.until(10)
@@ -138,7 +138,9 @@ async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> Non
     """When `relist` is called while a streaming list opens, it should wait for a later one, and not delay earlier
     callers.
     """
-    answers = [[item(name, version), marked(version), FOREVER] for name, version in zip("abc", "123", strict=True)]
+    answers = [
+        [item(name, version), final_bookmark(version), FOREVER] for name, version in zip("abc", "123", strict=True)
+    ]
     async with running(SlowToOpen(answers), initial_list="stream") as one:
         await one.until(10)
         first = asyncio.create_task(one.reflector.relist())
@@ -159,7 +161,7 @@ async def test_relist_does_not_accept_a_stream_that_was_already_opening() -> Non
 async def test_relist_raises_if_the_informer_stops(answers: list[Any], initial_list: Literal["list", "stream"]) -> None:
     """When the informer stops or has stopped, it should raise an error from `relist` instead of hanging."""
     if initial_list == "stream" and answers == [START]:
-        answers = [[marked("10"), FOREVER]]
+        answers = [[final_bookmark("10"), FOREVER]]
     async with running(Source([*answers]), initial_list=initial_list) as one:
         await one.until(10)
         waiting = asyncio.create_task(one.reflector.relist())

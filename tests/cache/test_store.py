@@ -97,12 +97,12 @@ TABLE = {
 @pytest.mark.parametrize("row", TABLE.values(), ids=TABLE)
 async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: str):
     """When an object moves between valid, invalid and deleted, it should update the store, and notify as `TABLE` says."""
-    before, event, told, told_late = row
+    before, event, delivered, delivered_late = row
     bench = Bench()
     await bench.relist()
     for earlier in before:
         bench.cache.apply(earlier)
-    bench.told()
+    bench.delivered()
     late = bench.join()
     drain(late)
     if by == "relist":
@@ -111,15 +111,15 @@ async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: st
         bench.cache.apply(gone(obj("a", 1), last=False))
     else:
         bench.cache.apply(event)
-    assert bench.told() == told
-    assert bench.told(late) == (told if told_late is ... else told_late)
+    assert bench.delivered() == delivered
+    assert bench.delivered(late) == (delivered if delivered_late is ... else delivered_late)
     version = None if event is None else event.resource_version
     assert bench.names == ([f"a {version}"] if isinstance(event, Item) else [])
     assert bench.quarantined == ([f"a {version}"] if isinstance(event, Withheld) else [])
 
 
 @pytest.mark.parametrize(
-    ("event", "told"),
+    ("event", "delivered"),
     [
         (gone(obj("a", 5)), [("delete", "a 5")]),
         (gone(obj("a", 5), last=False), [("delete", "a 1", "unknown")]),
@@ -127,15 +127,15 @@ async def test_each_transition_updates_the_store_and_notifies(row: tuple, by: st
     ],
     ids=["with its last state", "whose last state does not decode", "of another life, the delete of ours was missed"],
 )
-async def test_delete_delivers_the_final_or_last_known_state(event: Deleted[KubeObject], told: list):
+async def test_delete_delivers_the_final_or_last_known_state(event: Deleted[KubeObject], delivered: list):
     """When a DELETED event arrives, it should deliver the final state, or the last known one with
     `final_state_unknown`.
     """
     bench = Bench()
     await bench.relist(GOOD1)
-    bench.told()
+    bench.delivered()
     bench.cache.apply(event)
-    assert bench.told() == told
+    assert bench.delivered() == delivered
     assert bench.names == []
 
 
@@ -144,7 +144,7 @@ async def test_relist_delivers_deletes_first_and_adds_last():
     bench = Bench()
     lives = [good(obj(name, 1)) for name in ("gone", "turns-bad", "changed", "reborn", "same")]
     await bench.relist(*lives, bad(obj("bad", 1)))
-    bench.told()
+    bench.delivered()
     await bench.relist(
         good(obj("new", 9)),
         good(obj("changed", 9)),
@@ -154,10 +154,10 @@ async def test_relist_delivers_deletes_first_and_adds_last():
         good(obj("same", 1)),
         good(obj("bad", 9)),
     )
-    told = bench.told()
-    assert [word for word, *_ in told] == ["delete"] * 2 + ["quarantined"] * 2 + ["update"] + ["add"] * 3
-    assert {name for word, name, *_ in told if word == "delete"} == {"gone 1", "reborn 1"}
-    assert {name for word, name, *_ in told if word == "add"} == {"new 9", "reborn 9", "bad 9"}
+    delivered = bench.delivered()
+    assert [word for word, *_ in delivered] == ["delete"] * 2 + ["quarantined"] * 2 + ["update"] + ["add"] * 3
+    assert {name for word, name, *_ in delivered if word == "delete"} == {"gone 1", "reborn 1"}
+    assert {name for word, name, *_ in delivered if word == "add"} == {"new 9", "reborn 9", "bad 9"}
     assert bench.names == ["bad 9", "changed 9", "new 9", "reborn 9", "same 1"]
 
 
@@ -200,12 +200,12 @@ async def test_unchanged_objects_stay_the_same_objects():
     bench = Bench()
     await bench.relist(GOOD1, good(obj("b", 1)))
     before = dict(bench.cache.state.items)
-    bench.told()
+    bench.delivered()
     await bench.relist(good(obj("a", 1)), good(obj("b", 1, x="a default that was added under the same version")))
     items = bench.cache.state.items
     assert items["ns/a"] is before["ns/a"]
     assert items["ns/b"] is not before["ns/b"]
-    assert bench.told() == [("update", "b 1", "b 1")]
+    assert bench.delivered() == [("update", "b 1", "b 1")]
     stored = items["ns/a"]
     bench.cache.apply(good(obj("a", 1)))
     assert bench.cache.state.items["ns/a"] is stored
@@ -270,7 +270,7 @@ async def test_unfinished_list_is_invisible():
     """When a list is still arriving, it should show none of its objects to readers or handlers."""
     bench = Bench()
     await bench.relist(GOOD1)
-    bench.told()
+    bench.delivered()
     collected = bench.cache.collect()
     collected.add(good(obj("b", 2)))
     collected.add(good(obj("c", 2)))
@@ -280,14 +280,14 @@ async def test_unfinished_list_is_invisible():
     assert [*collected._found] == ["ns/b"]
     await collected.publish("5")
     assert bench.names == ["b 2"]
-    assert bench.told() == [("delete", "a 1", "unknown"), ("add", "b 2")]
+    assert bench.delivered() == [("delete", "a 1", "unknown"), ("add", "b 2")]
 
 
 async def test_later_duplicate_in_a_list_wins():
     """When pages bring one key twice, it should be one object, the later one."""
     bench = Bench()
     await bench.relist(good(obj("a", 1)), bad(obj("a", 2)), good(obj("a", 3)))
-    assert bench.told() == [("add", "a 3", "initial")]
+    assert bench.delivered() == [("add", "a 3", "initial")]
     assert (bench.names, bench.quarantined) == (["a 3"], [])
 
 
@@ -557,22 +557,22 @@ async def test_reformatted_json_causes_no_update(decode: Callable | None) -> Non
         def watch(self, options: WatchOptions, /) -> Any:
             return fake.watch(options)
 
-    gateway, told = Gateway(), []
+    gateway, delivered = Gateway(), []
     plain: ListerWatcher[KubeObject] = gateway
     judged = DegradedListerWatcher(plain, checks=[]) if decode is None else DegradedListerWatcher(plain, decode=decode)
     async with SharedInformer(judged) as informer:
         await informer.wait_for_sync(timeout=10)
-        informer.add_handler(on_update=lambda old, new: told.append((old, new)))
+        informer.add_handler(on_update=lambda old, new: delivered.append((old, new)))
         gateway_text = informer.lister.list()
         await informer.relist()
         fake.drop_watches()
         await asyncio.sleep(1)
-        assert told == []
+        assert delivered == []
         assert list(map(id, informer.lister.list())) == list(map(id, gateway_text))
         gateway.default = 7
         await informer.relist()
         await asyncio.sleep(1)
-        assert len(told) == 3
+        assert len(delivered) == 3
 
 
 # ---------------------------------------------------------------------- what an index function may return
@@ -707,15 +707,15 @@ async def test_resync_never_delivers_an_outdated_state(monkeypatch: pytest.Monke
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _self: True)
     bench = Bench()
     await bench.relist(*(good(obj(name)) for name in "abcd"))
-    bench.told()
+    bench.delivered()
     resync = asyncio.create_task(bench.cache.resync())
     await asyncio.sleep(0)
-    assert bench.told() == [("update", "a 1", "a 1", "resync")]
+    assert bench.delivered() == [("update", "a 1", "a 1", "resync")]
     bench.cache.apply(gone(obj("b", 2)))
     bench.cache.apply(good(obj("c", 2)))
     bench.cache.apply(bad(obj("d", 2)))
     await resync
-    assert [word for word, *_ in bench.told()] == ["delete", "update", "quarantined"]
+    assert [word for word, *_ in bench.delivered()] == ["delete", "update", "quarantined"]
 
 
 async def test_waiters_are_woken_and_cleaned_up():

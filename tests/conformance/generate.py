@@ -82,9 +82,9 @@ def _lines(rows: Sequence[Row], marks: Sequence[Mark]) -> Iterator[str]:
             answers = [mark for mark in marks if mark.row == row.id]
             verdict = _verdict(row, marks)
             reason = row.not_applicable or next((mark.reason for mark in answers), "")
-            told = f"{verdict}: {reason}" if reason else verdict
+            explanation = f"{verdict}: {reason}" if reason else verdict
             shown = ", ".join(f"`{mark.test.partition('::')[2]}`" for mark in answers)
-            yield f"| {_cell(row.name)} | {_cell(row.holds)} | {_cell(told)} | {shown} |"
+            yield f"| {_cell(row.name)} | {_cell(row.holds)} | {_cell(explanation)} | {shown} |"
 
 
 def _verdict(row: Row, marks: Sequence[Mark]) -> str:

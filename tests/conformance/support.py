@@ -76,7 +76,7 @@ def mark(version: str, value: str = "true") -> dict[str, Any]:
     return {"kind": "Pod", "metadata": {"resourceVersion": version, "annotations": annotations}}
 
 
-def MARK(version: str) -> Bookmark:
+def final_bookmark(version: str) -> Bookmark:
     return Bookmark(version, initial_events_end=True)
 
 
@@ -179,7 +179,7 @@ class Scripted:
 # ---------------------------------------------------------------- who follows
 
 
-def say(change: Change[Any]) -> str:
+def describe_change(change: Change[Any]) -> str:
     """One change in a few words."""
     match change:
         case Added(obj, initial):
@@ -198,9 +198,9 @@ def _name(obj: Any) -> str:
 
 def record(informer: SharedInformer[Any]) -> list[str]:
     """Add a handler that writes down what it is told."""
-    told: list[str] = []
-    informer.add_handler(on_change=lambda change: told.append(say(change)), name="recorder")
-    return told
+    delivered: list[str] = []
+    informer.add_handler(on_change=lambda change: delivered.append(describe_change(change)), name="recorder")
+    return delivered
 
 
 def names(informer: SharedInformer[KubeObject]) -> list[str]:
@@ -218,17 +218,17 @@ async def settle() -> None:
 
 
 @asynccontextmanager
-async def following(
+async def running_informer(
     source: ListerWatcher[Any], *, sync: bool = True, **options: Any
 ) -> AsyncIterator[tuple[SharedInformer[Any], list[str]]]:
     """An informer that runs, and what its handler is told."""
     informer: SharedInformer[Any] = SharedInformer(source, options=InformerOptions(**options))
-    told = record(informer)
+    delivered = record(informer)
     async with informer:
         if sync:
             await informer.wait_for_sync(timeout=600)
             await settle()
-        yield informer, told
+        yield informer, delivered
 
 
 @asynccontextmanager

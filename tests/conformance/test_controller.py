@@ -27,7 +27,7 @@ from informer import (
 )
 from informer.testing import FakeApiServer, FakeListerWatcher, faults, match
 
-from .support import NODES, PODS, SILENCE, Scripted, following, names, page, pod, pods, record, settle, tasks
+from .support import NODES, PODS, SILENCE, Scripted, names, page, pod, pods, record, running_informer, settle, tasks
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def source() -> FakeListerWatcher:
 
 
 @pytest.mark.upstream("controller_test.go: HammerController", verdict="same")
-async def test_hammer(source: FakeListerWatcher) -> None:
+async def test_handler_and_store_converge_under_random_writes(source: FakeListerWatcher) -> None:
     """When producers write at random while watches break and resyncs come, handler, store and server should end up equal."""
     randomly = random.Random(5)
     mirror: dict[str, str] = {}
@@ -91,7 +91,7 @@ async def test_hammer(source: FakeListerWatcher) -> None:
 
 
 @pytest.mark.upstream("controller_test.go: Update", verdict="same")
-async def test_updates_lead_forward(source: FakeListerWatcher) -> None:
+async def test_updates_never_go_back_in_time(source: FakeListerWatcher) -> None:
     """When objects are changed in many orders, updates should lead from a state to a later one, and deletes arrive."""
     steps: Counter[tuple[str, str]] = Counter()
     deleted: list[str] = []
@@ -121,8 +121,8 @@ async def test_updates_lead_forward(source: FakeListerWatcher) -> None:
     verdict="different",
     reason="an Exception of a handler is its own failure, logged like a shared informer's; what is no Exception ends the informer and is raised plain from its `async with`",
 )
-async def test_crash_comes_out(source: FakeListerWatcher) -> None:
-    """When a handler raises what is no Exception, the body should be cancelled and that be raised from it."""
+async def test_base_exception_in_a_handler_propagates(source: FakeListerWatcher) -> None:
+    """When a handler raises a BaseException, it should cancel the `async with` block, and raise that exception from it."""
 
     class Crash(BaseException):
         pass
@@ -143,7 +143,7 @@ async def test_crash_comes_out(source: FakeListerWatcher) -> None:
 
 @pytest.mark.upstream("controller_test.go: TransformingInformerRace", verdict="same")
 async def test_resync_decodes_nothing(source: FakeListerWatcher) -> None:
-    """When resyncs come, cached objects should be told as they are, never decoded again."""
+    """When a resync is due, it should deliver the cached objects without decoding them again."""
     for number in range(5):
         source.create(f"p{number}")
     decoded: Counter[str] = Counter()
@@ -152,10 +152,10 @@ async def test_resync_decodes_nothing(source: FakeListerWatcher) -> None:
         decoded[obj.name] += 1
         return f"<{obj.name}>"
 
-    async with following(DegradedListerWatcher(source, decode=decode), resync_period=1.0) as (_, told):
+    async with running_informer(DegradedListerWatcher(source, decode=decode), resync_period=1.0) as (_, delivered):
         await asyncio.sleep(20.5)
     assert set(decoded.values()) == {1}
-    assert told.count("resync <p0>") == 20
+    assert delivered.count("resync <p0>") == 20
 
 
 @pytest.mark.upstream(
@@ -164,7 +164,7 @@ async def test_resync_decodes_nothing(source: FakeListerWatcher) -> None:
     reason="there are no tombstones to unwrap: `on_delete` always gets an object, and `Removed.final_state_unknown` says when it may be an old state",
 )
 async def test_deletions_have_an_object() -> None:
-    """When an object is deleted before our eyes or behind our back, the handler should get an object with name and key."""
+    """When a watch or a relist finds an object deleted, it should give the handler an object with its name and key."""
     source = FakeListerWatcher(PODS)
     seen: list[tuple[str, str, bool]] = []
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -201,30 +201,30 @@ async def test_deletions_have_an_object() -> None:
     ],
     ids=["create", "delete all", "mixed"],
 )
-async def test_relist_and_what_a_handler_sees(before: str, after: str, expected: list[str]) -> None:
+async def test_relist_updates_the_store_before_any_handler_call(before: str, after: str, expected: list[str]) -> None:
     """When a relist changes much, deletes should come first, and the store be final at the first call."""
     found = [pod(letter.lower(), "2" if letter.isupper() else "1") for letter in after]
     source = Scripted([page("1", *pods(*before)), page("9", *found)])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
-    told = record(informer)
+    delivered = record(informer)
     stores: list[list[str]] = []
     informer.add_handler(on_change=lambda _: stores.append(names(informer)))
     async with informer:
         await informer.wait_for_sync(timeout=5)
         await settle()
-        told.clear()
+        delivered.clear()
         stores.clear()
         await informer.relist()
         await settle()
-    assert told == expected
+    assert delivered == expected
     assert stores == [[item.object.name for item in found]] * len(expected)
 
 
 @pytest.mark.upstream("controller_test.go: ResetWatch (2)", verdict="same")
-async def test_break_with_lost_history(source: FakeListerWatcher) -> None:
+async def test_relist_after_410_delivers_ordinary_changes(source: FakeListerWatcher) -> None:
     """When the watch breaks and history is lost, changes should arrive as updates and adds that are not initial."""
     source.create("pod1", 1)
-    async with following(source) as (_, told):
+    async with running_informer(source) as (_, delivered):
         with source.cluster.drop_events():
             source.update("pod1", 2)
             source.create("pod2")
@@ -233,7 +233,7 @@ async def test_break_with_lost_history(source: FakeListerWatcher) -> None:
         await asyncio.sleep(5)
         source.create("pod3")
         await settle()
-    assert told == ["add pod1@2 initial", "update pod1@2 to pod1@3", "add pod2@4", "add pod3@5"]
+    assert delivered == ["add pod1@2 initial", "update pod1@2 to pod1@3", "add pod2@4", "add pod3@5"]
 
 
 @pytest.mark.upstream("controller_test.go: StoreResourceVersion", verdict="same")
@@ -244,11 +244,11 @@ async def test_break_with_lost_history(source: FakeListerWatcher) -> None:
 )
 @pytest.mark.upstream("thread_safe_store_test.go: ThreadSafeStoreRV (4)", verdict="same")
 @pytest.mark.parametrize("decoded", [False, True])
-async def test_version_of_the_store(source: FakeListerWatcher, decoded: bool) -> None:
+async def test_store_has_the_version_of_the_last_change(source: FakeListerWatcher, decoded: bool) -> None:
     """When objects are added, updated, deleted and listed, the store's version should be that of the last change."""
     used = DegradedListerWatcher(source, decode=lambda obj: len(obj.raw)) if decoded else source
     source.create("a")
-    async with following(used) as (informer, _):
+    async with running_informer(used) as (informer, _):
 
         async def at(version: str) -> None:
             await informer.wait_for_version(version, timeout=0.01)
@@ -286,7 +286,7 @@ async def two_kinds(server: FakeApiServer) -> FakeApiServer:
     reason="who is late stands in the error, with what the server answered last, instead of in log lines",
 )
 @pytest.mark.upstream("wait_test.go: SyncResult (3)", verdict="same")
-async def test_waiting_for_several(two_kinds: FakeApiServer) -> None:
+async def test_sync_error_names_the_unsynced_informers(two_kinds: FakeApiServer) -> None:
     """When some informers are synced and some not, waiting should name those that are not, in order, with the cause."""
     async with two_kinds.api_client() as api, InformerFactory(api) as factory:
         await factory.wait_for_sync(timeout=0)  # nothing to wait for
@@ -314,10 +314,10 @@ async def test_waiting_for_several(two_kinds: FakeApiServer) -> None:
 
 
 @pytest.mark.upstream("controller-runtime: cache_test.go: cancel of GetInformer", verdict="same")
-async def test_waiting_can_be_given_up(source: FakeListerWatcher) -> None:
-    """When somebody stops waiting for the sync, that should go through, and the informer still get there."""
+async def test_cancelled_wait_does_not_stop_the_sync(source: FakeListerWatcher) -> None:
+    """When a caller cancels `wait_for_sync`, it should cancel only that wait, and the informer should still sync."""
     source.fail_lists(OSError("down"))
-    async with following(source, sync=False) as (informer, _):
+    async with running_informer(source, sync=False) as (informer, _):
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.1):
                 await informer.wait_for_sync()
@@ -331,10 +331,10 @@ async def test_waiting_can_be_given_up(source: FakeListerWatcher) -> None:
 
 @pytest.mark.upstream("controller-runtime: priorityqueue_test.go, controller_test.go: CacheSyncTimeout", verdict="same")
 @pytest.mark.upstream("controller-runtime: priorityqueue_test.go, controller_test.go: start twice", verdict="same")
-async def test_timeout_and_second_start(source: FakeListerWatcher) -> None:
+async def test_sync_timeout_and_second_start_raise(source: FakeListerWatcher) -> None:
     """When a cache does not sync in time, that should be an error; so should a second start."""
     source.fail_lists(*[ApiError("down", status=503)] * 100)
-    async with following(source, sync=False) as (informer, _):
+    async with running_informer(source, sync=False) as (informer, _):
         with pytest.raises(SyncError, match="waited 120 s"):
             await informer.wait_for_sync(timeout=120)
         with pytest.raises(RuntimeError, match="already started"):
@@ -348,7 +348,7 @@ async def test_timeout_and_second_start(source: FakeListerWatcher) -> None:
     "controller-runtime: priorityqueue_test.go, controller_test.go: sources added later, warmup", verdict="same"
 )
 @pytest.mark.upstream("controller-runtime: cache_test.go: not-started error", verdict="same")
-async def test_informers_added_later(two_kinds: FakeApiServer) -> None:
+async def test_informer_added_later_starts_at_once(two_kinds: FakeApiServer) -> None:
     """When an informer is asked for while others run, it should start at once; before its sync, reads are errors."""
     two_kinds.create(NODES, {"metadata": {"name": "n"}})
     async with two_kinds.api_client() as api, InformerFactory(api) as factory:
@@ -373,8 +373,8 @@ async def test_informers_added_later(two_kinds: FakeApiServer) -> None:
     verdict="different",
     reason="an informer of one namespace answers for another one as client-go's does: there is nothing",
 )
-async def test_namespaces(server: FakeApiServer) -> None:
-    """When informers follow one namespace or all, each should hold what is in it, and reads by namespace find it."""
+async def test_informer_caches_only_its_namespaces(server: FakeApiServer) -> None:
+    """When an informer watches one namespace or all, it should cache their objects, and find them by namespace."""
     for namespace in ("red", "blue"):
         server.create(PODS, {"metadata": {"name": "a", "namespace": namespace}})
     async with server.api_client() as api, InformerFactory(api) as factory:
@@ -406,8 +406,10 @@ async def test_namespaces(server: FakeApiServer) -> None:
     ],
     ids=str,
 )
-async def test_filters(server: FakeApiServer, scope: dict[str, Any], expected: list[str]) -> None:
-    """When an informer is narrowed, the server should be told in every request, and only matching objects arrive."""
+async def test_selectors_are_sent_in_every_request(
+    server: FakeApiServer, scope: dict[str, Any], expected: list[str]
+) -> None:
+    """When an informer has selectors, it should send them in every request, and cache only matching objects."""
     for namespace, name, tier in (("red", "a", "gold"), ("blue", "a", "gold"), ("red", "b", "silver")):
         server.create(PODS, {"metadata": {"name": name, "namespace": namespace, "labels": {"tier": tier}}})
     async with server.api_client() as api, InformerFactory(api) as factory:
@@ -425,20 +427,20 @@ async def test_filters(server: FakeApiServer, scope: dict[str, Any], expected: l
 
 
 @pytest.mark.upstream("dynamicinformer, metadatainformer: informer_test.go: factory (3)", verdict="same")
-async def test_factory(server: FakeApiServer) -> None:
-    """When the same thing is asked for twice, it should be the same informer; adds, updates and deletes arrive."""
+async def test_factory_shares_equal_informers(server: FakeApiServer) -> None:
+    """When the same informer is requested twice, it should return one shared informer that delivers all changes."""
     async with server.api_client() as api, InformerFactory(api) as factory:
         informer = factory.informer(PODS)
         assert factory.informer(PODS) is informer
         assert factory.informer(PODS, namespace="red") is not informer
-        told = record(informer)
+        delivered = record(informer)
         await factory.wait_for_sync(timeout=5)
         made = server.create(PODS, {"metadata": {"name": "a"}})
         server.patch(PODS, "a", {"spec": {"n": 1}})
         server.delete(PODS, "a")
         await asyncio.sleep(0.1)
         version = int(made["metadata"]["resourceVersion"])
-        assert told == [f"add a@{version}", f"update a@{version} to a@{version + 1}", f"delete a@{version + 2}"]
+        assert delivered == [f"add a@{version}", f"update a@{version} to a@{version + 1}", f"delete a@{version + 2}"]
         with pytest.raises(ValueError, match="different value for checks"):
             factory.informer(PODS, checks=[lambda _: ()])
 
@@ -448,12 +450,12 @@ async def test_factory(server: FakeApiServer) -> None:
     "dynamicinformer, metadatainformer: informer_test.go: streaming list, unsupported", verdict="same"
 )
 @pytest.mark.parametrize("served", ["unmarked", "marked", "refused"])
-async def test_streaming_lists_of_a_server(server: FakeApiServer, served: str) -> None:
-    """When a server streams an empty list, streams it without its mark, or refuses, the informer should be synced."""
+async def test_informer_syncs_however_the_server_streams(server: FakeApiServer, served: str) -> None:
+    """When a streaming list is empty, lacks its final bookmark or is rejected, it should still sync."""
     server.watch_rules.streaming_lists = served  # type: ignore[assignment]  # one of its literals
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS), initial_list="stream") as (informer, _),
+        running_informer(ApiListerWatcher(api, PODS), initial_list="stream") as (informer, _),
     ):
         assert len(informer.lister) == 0
         assert len(server.lists(PODS)) == (0 if served == "marked" else 1)
@@ -467,23 +469,23 @@ async def test_streaming_lists_of_a_server(server: FakeApiServer, served: str) -
     verdict="different",
     reason="a single informer ends with its own `async with`, and a new one takes its place; those of a factory live as long as it does, so nobody reads a cache that somebody else has ended",
 )
-async def test_another_informer_after_the_end(source: FakeListerWatcher) -> None:
+async def test_source_can_be_reused_by_a_new_informer(source: FakeListerWatcher) -> None:
     """When an informer has ended, another one over the same source should begin with what is there then."""
     source.create("a")
-    async with following(source) as (first, _):
+    async with running_informer(source) as (first, _):
         assert names(first) == ["a"]
     source.create("b")
-    async with following(source) as (second, told):
+    async with running_informer(source) as (second, delivered):
         assert names(second) == ["a", "b"]
-    assert len(told) == 2
+    assert len(delivered) == 2
     assert names(first) == ["a"]
     with pytest.raises(InformerError):
         await first.relist()
 
 
 async def test_a_silent_script_stays_open() -> None:
-    """When the script of a watch is silence, nothing should come and the stream stay open (the fake itself)."""
+    """When the scripted test source is set to be silent, it should keep its watch open without sending events."""
     source = Scripted(watches=[[SILENCE]])
-    async with following(source):
+    async with running_informer(source):
         await asyncio.sleep(200)
         assert (source.opened, source.closed) == (1, 0)

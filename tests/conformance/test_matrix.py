@@ -8,8 +8,8 @@ from .generate import PAGE, page, problems
 from .marks import Mark, Row, marks, read_marks, rows
 
 
-def test_every_row_is_answered() -> None:
-    """When rows and marks are compared, none should be left over on either side."""
+def test_every_row_of_the_matrix_has_a_test() -> None:
+    """When the conformance matrix is compared with the tests' markers, it should have no unmatched row or marker."""
     assert problems(rows(), marks()) == []
 
 
@@ -18,7 +18,7 @@ def test_the_page_is_up_to_date() -> None:
     assert PAGE.read_text() == page(rows(), marks())
 
 
-def test_marks_are_what_pytest_sees(request: pytest.FixtureRequest) -> None:
+def test_parsed_marks_equal_those_that_pytest_collects(request: pytest.FixtureRequest) -> None:
     """When pytest has collected a marked test, the marks read from its source should be the same."""
     read = {(mark.test, mark.row, mark.verdict, mark.reason) for mark in marks()}
     collected = {
@@ -49,8 +49,8 @@ NOT_HERE = Row("a_test.go", "Two", "something else", "no such feature")
     ],
     ids=["no test", "skipped", "unknown row", "not applicable", "two verdicts"],
 )
-def test_what_is_wrong_is_said(answers: list[Mark], said: str) -> None:
-    """When rows and marks do not fit, each misfit should be said."""
+def test_each_mismatch_is_reported(answers: list[Mark], said: str) -> None:
+    """When the conformance matrix and the tests' markers disagree, it should report each mismatch."""
     [problem] = problems([ROW, NOT_HERE], answers)
     assert said in problem
     assert problems([ROW, NOT_HERE], [Mark(ROW.id, "same", "", "t", False)]) == []
@@ -68,15 +68,15 @@ def test_what_is_wrong_is_said(answers: list[Mark], said: str) -> None:
         ("upstream('a: b', verdict='same', reason='x')", "needs its reason"),
     ],
 )
-def test_bad_marks(decorator: str, said: str) -> None:
-    """When a mark cannot be read or says too little, that should be an error that names the test."""
+def test_malformed_mark_names_its_test(decorator: str, said: str) -> None:
+    """When a conformance marker is malformed or incomplete, it should raise an error that names the test."""
     with pytest.raises(ValueError, match=said) as caught:
         list(read_marks(f"@pytest.mark.{decorator}\ndef test_x(): ...", "f.py"))
     assert "f.py::test_x" in str(caught.value)
 
 
-def test_good_marks() -> None:
-    """When a test has marks, they should be read with everything they say."""
+def test_marks_are_parsed_with_all_arguments() -> None:
+    """When a test has conformance markers, it should parse all of their arguments."""
     source = (
         "@pytest.mark.skip\n@pytest.mark.upstream('a: b', verdict='stricter', reason='more')\nasync def test_x(): ..."
     )

@@ -22,14 +22,14 @@ from .support import (
     PODS,
     SILENCE,
     Scripted,
-    following,
+    describe_change,
     gone,
     names,
     page,
     pod,
     pods,
     record,
-    say,
+    running_informer,
     settle,
     tree,
 )
@@ -46,18 +46,18 @@ class Slow:
 
     source: FakeListerWatcher
     informer: SharedInformer[KubeObject]
-    told: list[str] = field(factory=list)
+    delivered: list[str] = field(factory=list)
     gate: asyncio.Event = field(factory=asyncio.Event)
 
     async def __call__(self, change: Change[KubeObject]) -> None:
         await self.gate.wait()
-        self.told.append(say(change))
+        self.delivered.append(describe_change(change))
 
     async def open(self) -> list[str]:
         """What was told once the handler was free again, apart from the first."""
         self.gate.set()
         await settle()
-        return self.told[1:]
+        return self.delivered[1:]
 
     async def relist_without(self, *gone: str) -> None:
         """A LIST that lacks these, while no watch has told of it."""
@@ -84,28 +84,28 @@ async def slowly(source: FakeListerWatcher, **options: Any) -> AsyncIterator[Slo
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: basic", verdict="same")
-async def test_order_of_one_producer(source: FakeListerWatcher) -> None:
-    """When two producers write, a handler should hear of each one's objects in its order."""
+async def test_order_of_each_writer_is_kept(source: FakeListerWatcher) -> None:
+    """When two clients write, it should deliver each client's objects in the order of its writes."""
 
     async def produce(letter: str) -> None:
         for number in range(100):
             source.create(f"{letter}{number:03}")
             await asyncio.sleep(0.001 if letter == "a" else 0.0013)
 
-    async with following(source) as (_, told):
+    async with running_informer(source) as (_, delivered):
         async with asyncio.TaskGroup() as group:
             group.create_task(produce("a"))
             group.create_task(produce("b"))
         await settle()
     for letter in "ab":
-        of_one = [text.split()[1].partition("@")[0] for text in told if text.startswith(f"add {letter}")]
+        of_one = [text.split()[1].partition("@")[0] for text in delivered if text.startswith(f"add {letter}")]
         assert of_one == [f"{letter}{number:03}" for number in range(100)]
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: detectLineJumpers", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: addUpdate", verdict="same")
-async def test_order_of_everything(source: FakeListerWatcher) -> None:
-    """When objects change in turns, a slow handler should hear of every state, in the order in which it came about."""
+async def test_slow_handler_receives_every_state_in_order(source: FakeListerWatcher) -> None:
+    """When several objects change in turn, it should give a slow handler every state in the original order."""
     async with slowly(source) as slow:
         source.create("foo")
         source.create("bar")
@@ -114,8 +114,8 @@ async def test_order_of_everything(source: FakeListerWatcher) -> None:
         source.create("zab")
         source.update("bar", 14)
         await settle()
-        told = await slow.open()
-    assert [text.split()[:2] for text in told] == [
+        delivered = await slow.open()
+    assert [text.split()[:2] for text in delivered] == [
         ["add", "foo@3"],
         ["add", "bar@4"],
         ["update", "foo@3"],
@@ -127,8 +127,8 @@ async def test_order_of_everything(source: FakeListerWatcher) -> None:
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: addReplace", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ReplaceAtomicPop", verdict="same")
-async def test_change_before_a_relist(source: FakeListerWatcher) -> None:
-    """When an object is pending and a relist brings a newer state, the handler should hear of both, in that order."""
+async def test_pending_change_is_delivered_before_a_relisted_state(source: FakeListerWatcher) -> None:
+    """When a change is queued and a relist finds a newer state, it should deliver both, in that order."""
     async with slowly(source) as slow:
         source.create("foo", 10)
         await settle()
@@ -144,7 +144,7 @@ async def test_change_before_a_relist(source: FakeListerWatcher) -> None:
     verdict="different",
     reason="not always but past `max_backlog`: until then a handler gets every state",
 )
-async def test_newest_state_once_for_a_slow_handler(source: FakeListerWatcher) -> None:
+async def test_overloaded_handler_receives_only_the_newest_state(source: FakeListerWatcher) -> None:
     """When more is pending than `max_backlog`, the handler should get the newest state once, in the place of the first."""
     async with slowly(source, max_backlog=1) as slow:
         source.create("foo", 10)
@@ -165,17 +165,17 @@ async def test_newest_state_once_for_a_slow_handler(source: FakeListerWatcher) -
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: replaceWithDeleteDeltaIn", verdict="same")
-async def test_deleted_before_a_relist_that_lacks_it(source: FakeListerWatcher) -> None:
+async def test_relist_does_not_repeat_a_delete(source: FakeListerWatcher) -> None:
     """When an object was deleted and a relist brings another one, that should be one delete and one add."""
     source.create("foo1")
-    async with following(source) as (_, told):
+    async with running_informer(source) as (_, delivered):
         source.delete("foo1")
         with source.cluster.drop_events():
             source.create("foo2")
         source.drop_watches()
         source.compact()
         await asyncio.sleep(5)
-    assert [text.partition("@")[0] for text in told] == ["add foo1", "delete foo1", "add foo2"]
+    assert [text.partition("@")[0] for text in delivered] == ["add foo1", "delete foo1", "add foo2"]
 
 
 async def _pending_add(slow: Slow) -> None:
@@ -234,7 +234,7 @@ async def _known_and_updated(slow: Slow) -> None:
     ],
     ids=lambda value: value.__name__.strip("_") if callable(value) else "",
 )
-async def test_pending_object_that_a_relist_lacks(
+async def test_pending_object_missing_from_a_relist_is_deleted_once(
     source: FakeListerWatcher, scenario: Callable[[Slow], Any], expected: list[str]
 ) -> None:
     """When an object waits for a slow handler and a relist lacks it, it should be deleted exactly once, in its last state."""
@@ -248,19 +248,19 @@ async def test_pending_object_that_a_relist_lacks(
     verdict="different",
     reason="the deletion of an object nobody was told of is no change; RealFIFO calls OnDelete for it",
 )
-async def test_deletion_of_an_unknown_object() -> None:
-    """When a DELETED event comes for an object that is not in the store, no handler should hear of it."""
+async def test_deletion_of_an_unknown_object_is_ignored() -> None:
+    """When a DELETED event arrives for an object that is not cached, it should call no handler."""
     source = Scripted(watches=[[pod("a", "10"), gone("b", "17"), pod("c", "18"), SILENCE]])
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         assert names(informer) == ["a", "c"]
         await informer.wait_for_version("18", timeout=0)
-    assert told == ["add a@10", "add c@18"]
+    assert delivered == ["add a@10", "add c@18"]
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: enqueueingWithLister", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: DeleteExistingNonPropagated", verdict="same")
-async def test_deletion_of_a_known_object(source: FakeListerWatcher) -> None:
-    """When an object is added and deleted before the handler looked, it should hear of both."""
+async def test_short_lived_object_gives_an_add_and_a_delete(source: FakeListerWatcher) -> None:
+    """When an object is added and deleted before the handler runs, it should deliver both changes."""
     async with slowly(source) as slow:
         source.create("foo")
         source.delete("foo")
@@ -273,16 +273,18 @@ async def test_deletion_of_a_known_object(source: FakeListerWatcher) -> None:
     "delta_fifo_test.go, the_real_fifo_test.go: ReplaceMakesDeletions (5), ReplaceMakesDeletionsReplaced, ReplaceDeltaType",
     verdict="same",
 )
-async def test_order_of_a_relist() -> None:
-    """When a relist lacks, changes and brings objects, deletes should come first, with the last known objects."""
+async def test_relist_delivers_deletes_first() -> None:
+    """When a relist finds deleted, changed and new objects, it should deliver the deletes first, with their last known
+    state.
+    """
     source = Scripted(
         [page("1", *pods("a", "b", "c", "d")), page("9", pod("d", "7"), pod("e", "8"), pod("b", "1"))], [[SILENCE]]
     )
-    async with following(source) as (informer, told):
-        told.clear()
+    async with running_informer(source) as (informer, delivered):
+        delivered.clear()
         await informer.relist()
         await settle()
-    assert told == ["delete a@1 unknown", "delete c@1 unknown", "update d@1 to d@7", "add e@8"]
+    assert delivered == ["delete a@1 unknown", "delete c@1 unknown", "update d@1 to d@7", "add e@8"]
 
 
 @pytest.mark.upstream(
@@ -290,15 +292,15 @@ async def test_order_of_a_relist() -> None:
     verdict="different",
     reason="the key stands beside the value (`Item.key`, `Deleted.key`), so no function has to find it, also where a deletion has no last object",
 )
-async def test_keys() -> None:
+async def test_items_and_deletions_carry_their_key() -> None:
     """When objects and deletions come from a source, each should carry its key, with and without a value."""
     assert pod("a", "1").key == gone("a", "2").key == "default/a"
     assert Deleted("default/a", "u-a", "2", None).key == "default/a"
     assert FakeListerWatcher(NODES).create("n").key == "n"
     source = Scripted([page("1", *pods("a"))], [[Deleted("default/a", "u-a", "2", None), SILENCE]])
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         assert len(informer.lister) == 0
-    assert told == ["add a@1 initial", "delete a@1 unknown"]
+    assert delivered == ["add a@1 initial", "delete a@1 unknown"]
 
 
 # ---------------------------------------------------------------- resync
@@ -307,15 +309,15 @@ async def test_keys() -> None:
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: Resync", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ResyncNonExisting", verdict="same")
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ResyncAtomic (2)", verdict="same")
-async def test_resync_of_what_is_there(source: FakeListerWatcher) -> None:
-    """When a resync comes after pending changes, every object that is there should be told once, after them."""
+async def test_resync_follows_the_pending_changes(source: FakeListerWatcher) -> None:
+    """When a resync is due while changes are queued, it should deliver each existing object once, after those changes."""
     async with slowly(source, resync_period=5.0) as slow:
         source.create("kept")
         source.create("deleted")
         source.delete("deleted")
         await asyncio.sleep(7)
-        told = await slow.open()
-    assert told == ["add kept@3", "add deleted@4", "delete deleted@5", "resync first@2", "resync kept@3"]
+        delivered = await slow.open()
+    assert delivered == ["add kept@3", "add deleted@4", "delete deleted@5", "resync first@2", "resync kept@3"]
 
 
 @pytest.mark.upstream(
@@ -338,28 +340,30 @@ async def test_resync_never_goes_back(source: FakeListerWatcher) -> None:
     verdict="different",
     reason="the resync is not left out for an object with a pending update: it comes after it, with the newest state",
 )
-async def test_change_in_the_middle_of_a_resync(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When objects change while a long resync is under way, no older state should be told after a newer one."""
+async def test_long_resync_delivers_no_outdated_state(
+    source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When objects change during a long resync, it should never deliver an older state after a newer one."""
     monkeypatch.setattr("informer.core._aio.TimeSlice.expired", lambda _: True)  # a slice for each object
     for number in range(20):
         source.create(f"p{number:02}")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))
-    told: list[str] = []
+    delivered: list[str] = []
 
     def follow(change: Change[KubeObject]) -> None:
-        told.append(say(change))
-        if told[-1].startswith("resync p00"):
+        delivered.append(describe_change(change))
+        if delivered[-1].startswith("resync p00"):
             source.update("p10", 1)
             source.delete("p15")
 
     informer.add_handler(on_change=follow)
     async with informer:
         await asyncio.sleep(1.5)
-    updated, deleted = told.index("update p10@12 to p10@22"), told.index("delete p15@23")
-    assert told[20] == "resync p00@2"
-    assert told[-1] == "resync p19@21"  # it was in the middle
-    assert "resync p10@12" not in told[updated:]
-    assert "resync p15@17" not in told[deleted:]
+    updated, deleted = delivered.index("update p10@12 to p10@22"), delivered.index("delete p15@23")
+    assert delivered[20] == "resync p00@2"
+    assert delivered[-1] == "resync p19@21"  # it was in the middle
+    assert "resync p10@12" not in delivered[updated:]
+    assert "resync p15@17" not in delivered[deleted:]
 
 
 # ---------------------------------------------------------------- synced
@@ -372,8 +376,8 @@ async def test_change_in_the_middle_of_a_resync(source: FakeListerWatcher, monke
     reason="a change that comes while the first list is still being handled is not marked as initial, unlike RealFIFO's",
 )
 @pytest.mark.parametrize("count", [0, 1, 3])
-async def test_synced_when_handled(source: FakeListerWatcher, count: int) -> None:
-    """When the first list has so many objects, a handler should be synced after as many calls, all marked as initial."""
+async def test_handler_syncs_after_its_last_initial_add(source: FakeListerWatcher, count: int) -> None:
+    """When the first list has N objects, it should mark a handler as synced after N initial adds."""
     for number in range(count):
         source.create(f"p{number}")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -413,13 +417,15 @@ async def test_synced_when_handled(source: FakeListerWatcher, count: int) -> Non
     reason="`changes()` is an asynchronous iterator, with backpressure by `max_backlog` instead of an unbounded buffer",
 )
 async def test_iterators_end_with_the_informer(source: FakeListerWatcher) -> None:
-    """When ten iterate over changes, each should get all of them in order, and come to the end with the informer."""
+    """When ten consumers iterate over `changes()`, it should give each all changes in order, and end when the informer
+    stops.
+    """
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
 
     async def follow() -> list[str]:
         async with informer.changes() as changes:
-            return [say(change) async for change in changes]
+            return [describe_change(change) async for change in changes]
 
     async with informer:
         readers = [asyncio.create_task(follow()) for _ in range(10)]
@@ -442,26 +448,26 @@ async def test_iterators_end_with_the_informer(source: FakeListerWatcher) -> Non
     reason="it is counted, logged, and makes the cache incomplete, instead of being logged only",
 )
 @pytest.mark.upstream("controller_test.go: ProcessDeltasInBatch (4)", verdict="same")
-async def test_object_without_a_key(server: FakeApiServer) -> None:
-    """When one object of a list and one of a watch have no usable key, all others should be stored and told."""
+async def test_object_without_a_key_does_not_block_the_others(server: FakeApiServer) -> None:
+    """When a listed and a watched object have no usable key, it should still cache and deliver all other objects."""
     for name in ("a", "c"):
         server.create(PODS, {"metadata": {"name": name}})
     server.put_raw(PODS, "b", lambda version: json.dumps(tree("", version)).encode())
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS)) as (informer, told),
+        running_informer(ApiListerWatcher(api, PODS)) as (informer, delivered),
     ):
         server.put_raw(PODS, "d", lambda version: json.dumps(tree("", version)).encode())
         server.create(PODS, {"metadata": {"name": "e"}})
         await asyncio.sleep(0.1)
         assert names(informer) == ["a", "c", "e"]
         assert not informer.lister.complete
-        assert [text.split("@")[0] for text in told] == ["add a", "add c", "add e"]
+        assert [text.split("@")[0] for text in delivered] == ["add a", "add c", "add e"]
         assert (len(server.lists(PODS)), len(server.watches(PODS))) == (1, 1)
 
 
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: ReplaceAtomic (4)", verdict="same")
-async def test_relist_is_one_step() -> None:
+async def test_relist_replaces_the_store_atomically() -> None:
     """When relists replace all objects, every look at the store should see one list in full, with its version."""
     source = Scripted([page(str(n), *(pod(f"p{n}-{i}", str(n)) for i in range(50))) for n in range(1, 5)])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -472,7 +478,7 @@ async def test_relist_is_one_step() -> None:
         looks.append((len(found), {obj.resource_version for obj in found}))
 
     informer.add_handler(on_change=look)
-    told = record(informer)
+    delivered = record(informer)
     async with informer:
         await informer.wait_for_sync(timeout=5)
         for version in ("1", "2", "3", "4"):
@@ -481,4 +487,4 @@ async def test_relist_is_one_step() -> None:
                 await informer.relist()
         await settle()
     assert all(count == 50 and len(versions) == 1 for count, versions in looks)
-    assert len(told) == 50 + 3 * 100
+    assert len(delivered) == 50 + 3 * 100

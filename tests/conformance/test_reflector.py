@@ -30,7 +30,6 @@ from .support import (
     PODS,
     SILENCE,
     Scripted,
-    following,
     gone,
     line,
     mark,
@@ -39,6 +38,7 @@ from .support import (
     pod,
     pods,
     reflecting,
+    running_informer,
     settle,
     tasks,
     tree,
@@ -63,36 +63,36 @@ class Counting(RetryDelays):
 
 
 @pytest.mark.upstream("reflector_test.go: CloseWatchChannelOnError", verdict="same")
-async def test_error_event_without_a_status(server: FakeApiServer) -> None:
+async def test_error_event_without_a_status_restarts_the_watch(server: FakeApiServer) -> None:
     """When an ERROR event holds a Pod instead of a Status, the stream should be closed at once and another one opened."""
     server.faults.add(match("watch", PODS), Script(line("ERROR", tree("a", "2")), Wait(3600.0), End.CLOSE))
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS)) as (informer, told),
+        running_informer(ApiListerWatcher(api, PODS)) as (informer, delivered),
     ):
         await asyncio.sleep(0.5)
         assert server.open_connections == 0
         assert "ERROR event without a Status" in (informer.health.last_error or "")
         await asyncio.sleep(5)
         assert len(server.watches(PODS)) == 2
-        assert told == []
+        assert delivered == []
         assert informer.health.state == "live"
 
 
 @pytest.mark.upstream("reflector_test.go: RunUntil", verdict="same")
 async def test_stop_closes_the_stream() -> None:
-    """When the informer is left, its task should end and the open stream be closed."""
+    """When the informer stops, it should end its task and close the open watch."""
     source = Scripted(watches=[[pod("a", "2"), SILENCE]])
-    async with following(source) as (_, told):
-        assert told == ["add a@2"]
+    async with running_informer(source) as (_, delivered):
+        assert delivered == ["add a@2"]
         assert (source.opened, source.closed) == (1, 0)
     assert (source.opened, source.closed) == (1, 1)
     assert not tasks()
 
 
 @pytest.mark.upstream("reflector_test.go: WatchStoppedBefore", verdict="same")
-async def test_stopped_before_it_begins() -> None:
-    """When the informer is left before it could begin, it should send nothing."""
+async def test_informer_stopped_at_once_sends_nothing() -> None:
+    """When the informer is stopped before its task has run, it should send no request."""
     source = Scripted()
     async with SharedInformer(source):
         pass
@@ -103,10 +103,10 @@ async def test_stopped_before_it_begins() -> None:
 @pytest.mark.upstream("reflector_test.go: WatchStoppedAfter", verdict="same")
 @pytest.mark.upstream("reflector_test.go: HandleWatchStoppedBefore / After", verdict="same")
 @pytest.mark.parametrize("seconds", [0.0, 0.01, 100.0])
-async def test_stopped_during_a_silent_watch(seconds: float) -> None:
-    """When the informer is left during a silent watch, that one stream should have been opened and closed."""
+async def test_stop_closes_a_silent_watch(seconds: float) -> None:
+    """When the informer stops during a silent watch, it should have opened and closed exactly one watch."""
     source = Scripted()
-    async with following(source):
+    async with running_informer(source):
         await asyncio.sleep(seconds)
     assert source.asked == ["LIST rv= limit=500", "WATCH rv=1"]
     assert (source.opened, source.closed) == (1, 1)
@@ -114,24 +114,24 @@ async def test_stopped_during_a_silent_watch(seconds: float) -> None:
 
 @pytest.mark.upstream("reflector_test.go: StopWatch", verdict="same")
 async def test_nothing_is_read_after_the_stop() -> None:
-    """When the stop comes while events are due, no later event should reach a handler."""
+    """When the informer stops while events are pending, it should deliver none of them."""
     source = Scripted(watches=[[pod("a", "2"), 1.0, pod("b", "3"), SILENCE]])
-    async with following(source) as (_, told):
+    async with running_informer(source) as (_, delivered):
         pass
     await asyncio.sleep(10)
-    assert told == ["add a@2"]
+    assert delivered == ["add a@2"]
 
 
 # ---------------------------------------------------------------- resync
 
 
 @pytest.mark.upstream("reflector_test.go: ReflectorResyncChan", verdict="same")
-async def test_resync_timer() -> None:
-    """When the resync period is over, every object should be told again, without a request."""
+async def test_resync_redelivers_every_object_without_a_request() -> None:
+    """When the resync period elapses, it should deliver every object again, without a request."""
     source = Scripted([page("1", *pods("a"))])
-    async with following(source, resync_period=1.0) as (_, told):
+    async with running_informer(source, resync_period=1.0) as (_, delivered):
         await asyncio.sleep(2.5)
-    assert told == ["add a@1 initial", "resync a@1", "resync a@1"]
+    assert delivered == ["add a@1 initial", "resync a@1", "resync a@1"]
     assert len(source.asked) == 2
 
 
@@ -140,7 +140,7 @@ async def test_resync_timer() -> None:
     verdict="different",
     reason="a resync is no store operation that may fail: it tells handlers again. A handler that raises is logged, and the next resync comes; upstream a failed one ends the watch",
 )
-async def test_resync_that_fails(caplog: pytest.LogCaptureFixture) -> None:
+async def test_handler_error_does_not_stop_resyncs(caplog: pytest.LogCaptureFixture) -> None:
     """When a handler fails in a resync, the resyncs and the watch should go on."""
     source = Scripted([page("1", *pods("a"))])
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))
@@ -168,10 +168,10 @@ async def test_resync_that_fails(caplog: pytest.LogCaptureFixture) -> None:
     reason="one short empty watch is asked for again as a watch, with backoff; only three in a row lead to a LIST (kubernetes#104171), which costs the server most",
 )
 @pytest.mark.parametrize("seconds", [0.0, 0.01], ids=["at once", "after 10 ms"])
-async def test_stream_that_ends_at_once(seconds: float) -> None:
+async def test_empty_watches_count_as_failures(seconds: float) -> None:
     """When streams end at once without an event, each should be closed and count as a failure, and three lead to a LIST."""
     source = Scripted([page("1")], [[seconds]] * 3)
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         await asyncio.sleep(0.5)
         assert "ended after 0.0 s without an event" in (informer.health.last_error or "")
         assert informer.health.consecutive_failures == 1
@@ -186,7 +186,7 @@ async def test_stream_that_ends_at_once(seconds: float) -> None:
     reason="the kind is not judged (items of built-in kinds carry none, kubernetes#3030) unless `decode` or a check does; then the object is withheld and the version moves on, while upstream leaves it out without moving",
 )
 async def test_events_change_the_store() -> None:
-    """When events come, they should change the store, keep out what does not decode, and the last one's version count."""
+    """When events arrive, it should update the store, skip undecodable objects, and keep the last event's version."""
 
     def decode(obj: KubeObject) -> KubeObject:
         if obj["kind"] != "Pod":
@@ -200,23 +200,23 @@ async def test_events_change_the_store() -> None:
         [page("1", *pods("foo", "bar")), page("60", pod("bar", "55"), pod("baz", "32"))],
         [[alien, gone("foo", "6"), pod("bar", "55"), pod("baz", "32"), 1.0, BROKEN]],
     )
-    async with following(DegradedListerWatcher(source, decode=decode)) as (informer, told):
+    async with running_informer(DegradedListerWatcher(source, decode=decode)) as (informer, delivered):
         assert names(informer) == ["bar", "baz"]
         assert informer.lister.get("bar", namespace="default").resource_version == "55"
         assert [entry.key for entry in informer.lister.withheld()] == ["default/web"]
         await asyncio.sleep(5)
         assert source.versions("LIST") == ["", "32"]
-    assert told[2:] == ["quarantined web", "delete foo@6", "update bar@1 to bar@55", "add baz@32"]
+    assert delivered[2:] == ["quarantined web", "delete foo@6", "update bar@1 to bar@55", "add baz@32"]
 
 
 @pytest.mark.upstream("reflector_test.go: ResourceVersionUpdate", verdict="same")
-async def test_version_of_every_event() -> None:
-    """When events of all kinds come, the store should be known to be at the version of each."""
+async def test_every_event_advances_the_version() -> None:
+    """When an event of any type arrives, it should advance the store to that event's resource version."""
     source = Scripted(
         [page("1")],
         [[pod("a", "10"), 1.0, pod("a", "20"), 1.0, Bookmark("30"), 1.0, gone("a", "40"), SILENCE]],
     )
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         for version in (10, 20, 30, 40):
             await informer.wait_for_version(str(version), timeout=0.1)
             with pytest.raises(TimeoutError):
@@ -230,8 +230,8 @@ async def test_version_of_every_event() -> None:
     reason="the same figures, but they are no knob: a shorter timeout only costs requests, and a longer one hides dead connections",
 )
 @pytest.mark.parametrize(("rng", "seconds"), [(0.0, 300), (0.5, 450), (0.999, 599)])
-async def test_watch_timeout(server: FakeApiServer, rng: float, seconds: int) -> None:
-    """When a watch is opened, it should ask for 300 s and a random part of as much again."""
+async def test_watch_requests_a_timeout_of_300_to_600_seconds(server: FakeApiServer, rng: float, seconds: int) -> None:
+    """When a watch is opened, it should request a random timeout between 300 and 600 s."""
     source = Scripted()
     async with reflecting(source, rng=lambda: rng):
         await settle()
@@ -242,25 +242,25 @@ async def test_watch_timeout(server: FakeApiServer, rng: float, seconds: int) ->
 
 
 @pytest.mark.upstream("reflector_test.go: ReplacesStoreOnUnsafeDelete", verdict="same")
-async def test_storage_read_error_inside_the_stream() -> None:
+async def test_storage_read_error_causes_a_relist() -> None:
     """When the server says inside the stream that it cannot read an object any more, a LIST should show what is gone."""
     unreadable = ApiError("object foo could not be read", status=500, reason="StorageReadError")
     source = Scripted(
         [page("3", *pods("a", "b", "c")), page("5", *pods("a", "b", "c"))], [[pod("foo", "4"), unreadable]]
     )
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         await asyncio.sleep(5)
         assert source.asked == ["LIST rv= limit=500", "WATCH rv=3", "LIST rv=4", "WATCH rv=5"]
         assert names(informer) == ["a", "b", "c"]
-    assert told[3:] == ["add foo@4", "delete foo@4 unknown"]
+    assert delivered[3:] == ["add foo@4", "delete foo@4 unknown"]
 
 
 # ---------------------------------------------------------------- list and watch
 
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatch: streaming list on", verdict="same")
-async def test_streaming_list_on_the_wire(server: FakeApiServer) -> None:
-    """When the list is to be streamed, one request should bring it and go on as the watch."""
+async def test_streaming_list_continues_as_the_watch(server: FakeApiServer) -> None:
+    """When streaming lists are on, it should use a single request for both the list and the watch."""
     script = [
         line("ADDED", tree("foo", "1")),
         line("BOOKMARK", mark("1")),
@@ -270,7 +270,7 @@ async def test_streaming_list_on_the_wire(server: FakeApiServer) -> None:
     server.faults.add(match("watch", PODS), Script(*script, End.STALL))
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS), initial_list="stream") as (_, told),
+        running_informer(ApiListerWatcher(api, PODS), initial_list="stream") as (_, delivered),
     ):
         await settle()
         [request] = server.requests
@@ -282,16 +282,16 @@ async def test_streaming_list_on_the_wire(server: FakeApiServer) -> None:
         "resourceVersionMatch": "NotOlderThan",
         "resourceVersion": "",
     }
-    assert told == ["add foo@1 initial", "update foo@1 to foo@2", "add bar@3", "add baz@4", "add qux@5"]
+    assert delivered == ["add foo@1 initial", "update foo@1 to foo@2", "add bar@3", "add baz@4", "add qux@5"]
 
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatch: streaming list off", verdict="same")
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: gate off", verdict="same")
-async def test_list_and_watch_on_the_wire(server: FakeApiServer) -> None:
+async def test_watch_starts_at_the_version_of_the_list(server: FakeApiServer) -> None:
     """When the list is not streamed, a LIST of version 0 should be followed by a WATCH from the list's version."""
     server.create(PODS, {"metadata": {"name": "foo"}})
     version = server.resource_version
-    async with server.api_client() as api, following(ApiListerWatcher(api, PODS)):
+    async with server.api_client() as api, running_informer(ApiListerWatcher(api, PODS)):
         listed, watched = server.requests
     assert listed.query == {"resourceVersion": "", "limit": "500"}
     assert 300 <= int(watched.query["timeoutSeconds"]) < 600
@@ -303,11 +303,11 @@ async def test_list_and_watch_on_the_wire(server: FakeApiServer) -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatchWithErrors", verdict="same")
-async def test_recovery_from_errors() -> None:
-    """When LISTs and WATCHes are refused in between, the store should equal the server's state after each recovery."""
+async def test_store_matches_the_server_after_each_error() -> None:
+    """When some lists and watches are rejected, it should match the server's state after each recovery."""
     source = FakeListerWatcher(PODS)
     source.create("a")
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         with source.cluster.drop_events():
             source.create("b")
         await informer.relist()
@@ -334,7 +334,7 @@ async def test_recovery_from_errors() -> None:
 
 @pytest.mark.upstream("reflector_test.go: ListAndWatchInitConnBackoff", verdict="same")
 @pytest.mark.parametrize("times", [5, 40])
-async def test_delays_while_the_connection_is_refused(times: int) -> None:
+async def test_refused_connections_back_off_exponentially(times: int) -> None:
     """When the connection is refused again and again, delays should double up to the longest; a LIST is tried in ten minutes."""
     source = Scripted(watches=[ConnectionRefusedError("refused")] * times)
     async with reflecting(source):
@@ -351,8 +351,8 @@ async def test_delays_while_the_connection_is_refused(times: int) -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: NewReflectorWithCustomBackoff", verdict="same")
-async def test_other_delays() -> None:
-    """When other delays are given, exactly these should be waited."""
+async def test_custom_backoff_is_used() -> None:
+    """When a custom backoff is given, it should wait for exactly its delays."""
     source = Scripted(watches=[ConnectionRefusedError("refused")] * 5)
     async with reflecting(source, backoff=RetryDelays(base=0.01, cap=0.1, rng=lambda: 0.0)):
         await asyncio.sleep(1)
@@ -360,8 +360,8 @@ async def test_other_delays() -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: BackoffOnTooManyRequests", verdict="same")
-async def test_too_many_requests_take_a_step_each() -> None:
-    """When 429 comes once at the opening and once inside the stream, the backoff should be asked exactly twice."""
+async def test_each_429_advances_the_backoff_once() -> None:
+    """When one 429 rejects a watch and another arrives as an ERROR event, it should advance the backoff twice."""
     Counting.asked = 0
     source = Scripted(watches=[TOO_MANY, [TOO_MANY], [5.0]])
     async with reflecting(source, backoff=Counting(rng=lambda: 0.0)):
@@ -371,10 +371,10 @@ async def test_too_many_requests_take_a_step_each() -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: NoRelistOnTooManyRequests", verdict="same")
-async def test_too_many_requests_cost_no_list() -> None:
-    """When the opening of a watch is refused four times with 429, it should be asked for a fifth time, with no LIST."""
+async def test_429_on_a_watch_causes_no_relist() -> None:
+    """When a watch is rejected four times with 429, it should try a fifth time, without a LIST."""
     source = Scripted(watches=[TOO_MANY] * 4)
-    async with following(source):
+    async with running_informer(source):
         await asyncio.sleep(300)
     assert source.asked == ["LIST rv= limit=500", *["WATCH rv=1"] * 5]
 
@@ -384,7 +384,7 @@ async def test_too_many_requests_cost_no_list() -> None:
     verdict="different",
     reason="there is no window after which a LIST follows (upstream's is 0 by default, so it lists at once): each InternalError takes a step of the backoff; a LIST follows the third and the sixth watch in a row that brought nothing, then one each ten minutes, since it costs a struggling server most",
 )
-async def test_internal_errors_inside_the_stream() -> None:
+async def test_internal_errors_restart_the_watch_with_backoff() -> None:
     """When every stream ends with an InternalError, watches should be opened again with growing delays, and few LISTs come."""
     source = Scripted(watches=[[1.0, INTERNAL]] * 31)
     async with reflecting(source):
@@ -405,7 +405,7 @@ async def test_internal_errors_inside_the_stream() -> None:
     verdict="different",
     reason="the page size is no knob: always 500",
 )
-async def test_all_pages_with_one_size() -> None:
+async def test_all_pages_use_the_same_limit() -> None:
     """When a list comes in pages, each should be asked for with the same limit, and all objects be in the store."""
     letters = "abcdefghij"
     source = Scripted(
@@ -415,7 +415,7 @@ async def test_all_pages_with_one_size() -> None:
             page("10", *pods(*letters[8:])),
         ]
     )
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         assert names(informer) == [*letters]
         assert source.asked[:3] == ["LIST rv= limit=500", "LIST limit=500 continue=C1", "LIST limit=500 continue=C2"]
 
@@ -424,7 +424,7 @@ async def test_all_pages_with_one_size() -> None:
 async def test_list_at_a_version_has_no_limit() -> None:
     """When a list is asked for at a known version, it should have no limit."""
     source = Scripted([page("10")], [[BROKEN]])
-    async with following(source):
+    async with running_informer(source):
         await asyncio.sleep(5)
     assert source.asked[2] == "LIST rv=10"
 
@@ -437,16 +437,16 @@ async def test_list_at_a_version_has_no_limit() -> None:
 async def test_pages_at_first_mean_pages_later() -> None:
     """When the first LIST came in pages, a later one should have a limit as well, and so no version."""
     source = Scripted([page("10", *pods("a"), token="C1"), page("10", *pods("b"))], [[BROKEN]])
-    async with following(source):
+    async with running_informer(source):
         await asyncio.sleep(5)
     assert source.asked[3] == "LIST rv= limit=500"
 
 
 @pytest.mark.upstream("reflector_test.go: ResyncWithResourceVersion", verdict="same")
 async def test_second_list_asks_for_the_version_reached() -> None:
-    """When the second list brings other objects, it should have been asked for at the first one's version."""
+    """When it lists a second time, it should request the resource version of the first list."""
     source = Scripted([page("10", *pods(*"abcd")), page("11", *pods(*"abcdefgh"))], [[1.0, BROKEN]])
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         assert names(informer) == [*"abcd"]
         await asyncio.sleep(5)
         assert source.versions("LIST") == ["", "10"]
@@ -454,10 +454,10 @@ async def test_second_list_asks_for_the_version_reached() -> None:
 
 
 @pytest.mark.upstream("reflector_test.go: ExpiredExactResourceVersion", verdict="same")
-async def test_expired_version() -> None:
+async def test_expired_version_lists_the_latest_state_at_once() -> None:
     """When the version of a LIST has expired, the newest state should be asked for at once."""
     source = Scripted([page("10", *pods(*"abcd")), EXPIRED, page("11", *pods(*"abcdefgh"))], [[BROKEN]])
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         await asyncio.sleep(5)
         assert source.versions("LIST") == ["", "10", ""]
         assert source.delays[-2] == 0.0
@@ -469,8 +469,8 @@ async def test_expired_version() -> None:
     verdict="different",
     reason="the first expired token begins the LIST anew, the second asks once for everything in one answer: the newest state either way, and a full answer only where pages cannot be had",
 )
-async def test_expired_continue_token() -> None:
-    """When continue tokens expire twice, the list should be begun anew in pages, and then be asked for in one answer."""
+async def test_expired_continue_tokens_end_in_an_unpaginated_list() -> None:
+    """When a continue token expires, it should restart the list, and after a second time list without pagination."""
     source = Scripted(
         [
             page("10", *pods("a"), token="C1"),
@@ -480,7 +480,7 @@ async def test_expired_continue_token() -> None:
             page("12", *pods("c", "d")),
         ]
     )
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         assert names(informer) == ["c", "d"]
         assert source.asked[:5] == [
             "LIST rv= limit=500",
@@ -489,7 +489,7 @@ async def test_expired_continue_token() -> None:
             "LIST limit=500 continue=C2",
             "LIST rv=",
         ]
-        assert told == ["add c@1 initial", "add d@1 initial"]
+        assert delivered == ["add c@1 initial", "add d@1 initial"]
 
 
 @pytest.mark.upstream(
@@ -497,7 +497,7 @@ async def test_expired_continue_token() -> None:
     verdict="stricter",
     reason="the first such answer is met at once, as upstream; each further one before a watch has proved healthy takes a step of the backoff",
 )
-async def test_version_ahead_of_the_server() -> None:
+async def test_too_large_version_lists_the_latest_state() -> None:
     """When the server says in any of its wordings that it is behind our version, the newest state should be asked for."""
     by_cause = ApiError("x", status=504, reason="Timeout", causes=[{"reason": "ResourceVersionTooLarge"}])
     by_cause_text = ApiError("x", status=504, reason="Timeout", causes=[{"message": "Too large resource version"}])
@@ -542,7 +542,9 @@ async def test_objects_of_a_page_are_freed_one_by_one() -> None:
 )
 @pytest.mark.upstream("delta_fifo_test.go, the_real_fifo_test.go: transformer", verdict="same")
 async def test_decode_is_called_once_for_each_object() -> None:
-    """When objects come by streaming list and by watch, each should be decoded once, and a deletion's store object not."""
+    """When objects arrive by streaming list and by watch, it should decode each once, and never decode a cached one
+    again.
+    """
     decoded: list[str] = []
 
     def decode(obj: KubeObject) -> str:
@@ -551,7 +553,10 @@ async def test_decode_is_called_once_for_each_object() -> None:
 
     source = FakeListerWatcher(PODS)
     first = [source.create(name).resource_version for name in ("a", "b")]
-    async with following(DegradedListerWatcher(source, decode=decode), initial_list="stream") as (informer, told):
+    async with running_informer(DegradedListerWatcher(source, decode=decode), initial_list="stream") as (
+        informer,
+        delivered,
+    ):
         third = source.create("c").resource_version
         await settle()
         assert sorted(informer.lister.list()) == ["A", "B", "C"]
@@ -561,7 +566,7 @@ async def test_decode_is_called_once_for_each_object() -> None:
         await informer.relist()
         await settle()
         assert len(decoded) == 5  # b and c again, from the list; never a
-    assert told == ["add A initial", "add B initial", "add C", "delete A unknown"]
+    assert delivered == ["add A initial", "add B initial", "add C", "delete A unknown"]
 
 
 @pytest.mark.upstream("reflector_test.go: IsUnsupportedTableObject", verdict="same")
@@ -569,13 +574,15 @@ async def test_decode_is_called_once_for_each_object() -> None:
     ("version", "refused"),
     [("meta.k8s.io/v1", True), ("meta.k8s.io/v1beta1", True), ("furniture.example.test/v1", False)],
 )
-async def test_tables(server: FakeApiServer, version: str, refused: bool) -> None:
-    """When a LIST is answered with a Table of meta.k8s.io, it should be refused; another group's Table is a list."""
+async def test_meta_table_response_is_rejected(server: FakeApiServer, version: str, refused: bool) -> None:
+    """When a LIST returns a Table of meta.k8s.io, it should reject it, but accept a kind named Table from another
+    group.
+    """
     body = {"kind": "Table", "apiVersion": version, "metadata": {"resourceVersion": "1"}, "items": [tree("a", "1")]}
     server.faults.add(match("list", PODS), faults.Answer(200, body), times=None)
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS), sync=False) as (informer, _),
+        running_informer(ApiListerWatcher(api, PODS), sync=False) as (informer, _),
     ):
         await asyncio.sleep(1)
         if refused:

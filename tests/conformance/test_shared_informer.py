@@ -21,7 +21,7 @@ from informer import (
 )
 from informer.testing import FakeListerWatcher
 
-from .support import PODS, following, names, record, settle, tasks
+from .support import PODS, names, record, running_informer, settle, tasks
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def ignore(_: object) -> None:
 
 @pytest.mark.upstream("shared_informer_test.go: Indexer", verdict="same")
 @pytest.mark.upstream("index_test.go: GetIndexFuncValues, MultiIndexKeys", verdict="same")
-async def test_indexes(source: FakeListerWatcher) -> None:
+async def test_indexes_work_whenever_they_are_added(source: FakeListerWatcher) -> None:
     """When indexes are added before the start and while it runs, both should hold what is there and follow changes."""
     source.create("a", {"n": [1, 2]}, labels={"team": "red"})
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -74,8 +74,8 @@ async def test_indexes(source: FakeListerWatcher) -> None:
     verdict="different",
     reason="handlers cannot ask for a period, so adding one never changes how often others are told; at least 1 s, as upstream",
 )
-async def test_resync_periods(source: FakeListerWatcher) -> None:
-    """When several handlers follow, all should get the initial objects, and all resyncs at the same times."""
+async def test_all_handlers_resync_together(source: FakeListerWatcher) -> None:
+    """When there are several handlers, it should give them all the initial objects, and resync them at the same times."""
     source.create("a")
     source.create("b")
     start = asyncio.get_running_loop().time()
@@ -86,12 +86,12 @@ async def test_resync_periods(source: FakeListerWatcher) -> None:
             on_update=lambda _, new: seen[who].append((new.name, asyncio.get_running_loop().time() - start))
         )
 
-    async with following(source, resync_period=2.0) as (informer, told):
+    async with running_informer(source, resync_period=2.0) as (informer, delivered):
         note("early")
         await asyncio.sleep(2.5)
         note("late")
         await asyncio.sleep(2)
-    assert told[:2] == ["add a@2 initial", "add b@3 initial"]
+    assert delivered[:2] == ["add a@2 initial", "add b@3 initial"]
     assert seen["early"] == [("a", 2.0), ("b", 2.0), ("a", 4.0), ("b", 4.0)]
     assert seen["late"] == [("a", 4.0), ("b", 4.0)]
     with pytest.raises(ValueError, match="at least 1 s"):
@@ -99,8 +99,8 @@ async def test_resync_periods(source: FakeListerWatcher) -> None:
 
 
 @pytest.mark.upstream("shared_informer_test.go: ListenerResyncPeriodsDelayed", verdict="same")
-async def test_resync_while_a_handler_is_slow(source: FakeListerWatcher) -> None:
-    """When a handler comes to its changes late, it should get the initial objects and the resyncs all the same."""
+async def test_slow_handler_still_receives_resyncs(source: FakeListerWatcher) -> None:
+    """When a handler is slow, it should still receive the initial objects and the resyncs."""
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source, options=InformerOptions(resync_period=1.0))
     slow: list[str] = []
@@ -123,7 +123,7 @@ async def test_resync_while_a_handler_is_slow(source: FakeListerWatcher) -> None
 
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerInitializationRace", verdict="same")
-async def test_handlers_added_during_the_start(source: FakeListerWatcher) -> None:
+async def test_handler_added_during_the_start_misses_nothing(source: FakeListerWatcher) -> None:
     """When a handler is added at any moment of the start, it should get each initial object once, and what comes later."""
     source.create("a")
     source.create("b")
@@ -136,7 +136,7 @@ async def test_handlers_added_during_the_start(source: FakeListerWatcher) -> Non
         assert informer.health.synced
         source.create("c")
         await settle()
-    assert {tuple(told) for told in recorders} == {("add a@2 initial", "add b@3 initial", "add c@4")}
+    assert {tuple(delivered) for delivered in recorders} == {("add a@2 initial", "add b@3 initial", "add c@4")}
 
 
 @pytest.mark.upstream(
@@ -147,15 +147,15 @@ async def test_handlers_added_during_the_start(source: FakeListerWatcher) -> Non
 async def test_configuration_is_frozen(source: FakeListerWatcher) -> None:
     """When somebody tries to change the options, it should be an error; a running informer has no setter for them."""
     options = InformerOptions(max_backlog=5)
-    async with following(source):
+    async with running_informer(source):
         with pytest.raises(FrozenInstanceError):
             options.max_backlog = 6  # type: ignore[misc]
     assert not [name for name in dir(SharedInformer) if name.startswith("set")]
 
 
 @pytest.mark.upstream("shared_informer_test.go: StateSharedInformer", verdict="same")
-async def test_states(source: FakeListerWatcher) -> None:
-    """When an informer is made, started, synced and left, its health should say which of it."""
+async def test_health_follows_the_lifecycle(source: FakeListerWatcher) -> None:
+    """When an informer is created, started, synced and stopped, it should report each of these states in its health."""
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     states = [informer.health.state]
     with pytest.raises(InformerError, match="was not started"):
@@ -178,22 +178,22 @@ async def test_states(source: FakeListerWatcher) -> None:
     reason="an unchanged object is told to nobody on a relist, whether there is a resync period or not; upstream, without one, tells every handler of every unchanged object",
 )
 @pytest.mark.parametrize("resync_period", [None, 5.0])
-async def test_changes_no_watch_told_of(source: FakeListerWatcher, resync_period: float | None) -> None:
-    """When changes were missed, a relist should tell of what changed only; with resync, of everything at its time."""
+async def test_relist_delivers_only_the_missed_changes(source: FakeListerWatcher, resync_period: float | None) -> None:
+    """When changes were missed, it should deliver only those at the relist, and all objects at the next resync."""
     for name in ("pod1", "pod2"):
         source.create(name)
-    async with following(source, resync_period=resync_period) as (_, told):
-        told.clear()
+    async with running_informer(source, resync_period=resync_period) as (_, delivered):
+        delivered.clear()
         with source.cluster.drop_events():
             source.update("pod2", {"n": 2})
             source.create("pod3")
         source.compact()
         source.drop_watches()
         await asyncio.sleep(4)
-        assert told == ["update pod2@3 to pod2@4", "add pod3@5"]
-        told.clear()
+        assert delivered == ["update pod2@3 to pod2@4", "add pod3@5"]
+        delivered.clear()
         await asyncio.sleep(2)
-        assert told == ([] if resync_period is None else ["resync pod1@2", "resync pod2@4", "resync pod3@5"])
+        assert delivered == ([] if resync_period is None else ["resync pod1@2", "resync pod2@4", "resync pod3@5"])
 
 
 @pytest.mark.upstream(
@@ -201,10 +201,10 @@ async def test_changes_no_watch_told_of(source: FakeListerWatcher, resync_period
     verdict="different",
     reason="no error handler to install: `health` has the latest error, `wait_for_sync` raises with it, the log has it; it can be read at any time and stop nothing",
 )
-async def test_refused_list_is_reported(source: FakeListerWatcher, caplog: pytest.LogCaptureFixture) -> None:
-    """When a LIST is refused, health, log and whoever waits for the sync should say so within a second."""
+async def test_rejected_list_is_reported(source: FakeListerWatcher, caplog: pytest.LogCaptureFixture) -> None:
+    """When a LIST is rejected, it should report that in the health, the log and `wait_for_sync` within a second."""
     source.fail_lists(*[ApiError("Access Denied", status=403, reason="Forbidden")] * 20)
-    async with following(source, sync=False) as (informer, _):
+    async with running_informer(source, sync=False) as (informer, _):
         with pytest.raises(SyncError, match="Access Denied"):
             await informer.wait_for_sync(timeout=0.5)
         assert informer.health.state == "failing"
@@ -221,13 +221,13 @@ async def test_handlers_see_decoded_objects(source: FakeListerWatcher) -> None:
     def decode(obj: KubeObject) -> str:
         return f"{obj.name}={obj['spec']}"
 
-    async with following(DegradedListerWatcher(source, decode=decode)) as (informer, told):
+    async with running_informer(DegradedListerWatcher(source, decode=decode)) as (informer, delivered):
         source.create("b", 1)
         source.update("a", 2)
         source.delete("b")
         await settle()
         assert informer.lister.list() == ["a=2"]
-    assert told == ["add a=1 initial", "add b=1", "update a=1 to a=2", "delete b=1"]
+    assert delivered == ["add a=1 initial", "add b=1", "update a=1 to a=2", "delete b=1"]
 
 
 @pytest.mark.upstream(
@@ -236,7 +236,9 @@ async def test_handlers_see_decoded_objects(source: FakeListerWatcher) -> None:
     reason="without a pause of a second, and the handler still becomes synced (kubernetes#129024)",
 )
 @pytest.mark.parametrize("count", [1, 5], ids=["simple", "many"])
-async def test_handler_that_raises(source: FakeListerWatcher, caplog: pytest.LogCaptureFixture, count: int) -> None:
+async def test_handler_exception_is_logged_and_isolated(
+    source: FakeListerWatcher, caplog: pytest.LogCaptureFixture, count: int
+) -> None:
     """When a handler raises, that should be logged once under its name, and it and the others go on."""
     for number in range(count):
         source.create(f"p{number}")
@@ -246,15 +248,15 @@ async def test_handler_that_raises(source: FakeListerWatcher, caplog: pytest.Log
         raise ValueError(obj.name)
 
     fragile = informer.add_handler(on_add=explode, name="fragile")
-    told = record(informer)
+    delivered = record(informer)
     async with informer:
         await informer.wait_for_sync(timeout=5)
         await settle()
         assert fragile.has_synced
-        assert len(told) == count
+        assert len(delivered) == count
         source.create("later")
         await settle()
-        assert len(told) == count + 1
+        assert len(delivered) == count + 1
         assert informer.health.state == "live"
     records = [one for one in caplog.records if one.levelno == logging.ERROR]
     assert len(records) == 1
@@ -267,9 +269,9 @@ async def test_handler_that_raises(source: FakeListerWatcher, caplog: pytest.Log
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerRemoveHandler", verdict="same")
 @pytest.mark.upstream("shared_informer_test.go: RemoveWhileActive", verdict="same")
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerRemovingRemoved", verdict="same")
-async def test_removed_handler_is_told_nothing_more(source: FakeListerWatcher) -> None:
-    """When a handler is removed, even twice, it should be told nothing more, while the others are."""
-    async with following(source) as (informer, told):
+async def test_removed_handler_is_not_called_again(source: FakeListerWatcher) -> None:
+    """When a handler is removed, even twice, it should not be called again, while the other handlers continue."""
+    async with running_informer(source) as (informer, delivered):
         mine: list[str] = []
         registration = informer.add_handler(on_add=lambda obj: mine.append(obj.name))
         source.create("a")
@@ -279,13 +281,13 @@ async def test_removed_handler_is_told_nothing_more(source: FakeListerWatcher) -
         source.create("b")
         await settle()
         assert mine == ["a"]
-        assert told == ["add a@2", "add b@3"]
+        assert delivered == ["add a@2", "add b@3"]
 
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerMultipleRegistration", verdict="same")
-async def test_one_function_registered_twice(source: FakeListerWatcher) -> None:
+async def test_function_registered_twice_is_called_twice(source: FakeListerWatcher) -> None:
     """When one function is registered twice, it should be called twice, and once after one removal."""
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         mine: list[str] = []
 
         def note(obj: KubeObject) -> None:
@@ -303,7 +305,7 @@ async def test_one_function_registered_twice(source: FakeListerWatcher) -> None:
 
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerHandlerAbuse", verdict="same")
-async def test_handlers_come_and_go_while_events_flow(source: FakeListerWatcher) -> None:
+async def test_handler_misses_nothing_while_others_come_and_go(source: FakeListerWatcher) -> None:
     """When handlers are added and removed all the time while events flow, a steady one should miss nothing."""
     stop = asyncio.Event()
 
@@ -313,7 +315,7 @@ async def test_handlers_come_and_go_while_events_flow(source: FakeListerWatcher)
             await asyncio.sleep(0.01)
             await registration.remove()
 
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         source.create("a", 0)
         async with asyncio.TaskGroup() as group:
             for _ in range(20):
@@ -323,17 +325,17 @@ async def test_handlers_come_and_go_while_events_flow(source: FakeListerWatcher)
                 await asyncio.sleep(0.001)
             stop.set()
         await settle()
-        assert len(told) == 501
-        assert [int(text.rpartition("@")[2]) for text in told] == [*range(2, 503)]
+        assert len(delivered) == 501
+        assert [int(text.rpartition("@")[2]) for text in delivered] == [*range(2, 503)]
         assert len(informer._handlers._queues) == 1  # nobody who went is still collected for
     assert not tasks()
 
 
 @pytest.mark.upstream("shared_informer_test.go: AddOnStoppedSharedInformer", verdict="same")
 @pytest.mark.upstream("shared_informer_test.go: RemoveOnStoppedSharedInformer", verdict="same")
-async def test_after_the_end(source: FakeListerWatcher) -> None:
-    """When the informer has ended, adding a handler should be an error that says so, and removing one none."""
-    async with following(source) as (informer, _):
+async def test_stopped_informer_rejects_adding_but_not_removing_a_handler(source: FakeListerWatcher) -> None:
+    """When the informer has stopped, it should reject a new handler, but allow a handler to be removed."""
+    async with running_informer(source) as (informer, _):
         registration = informer.add_handler(on_add=ignore)
     with pytest.raises(InformerError, match="has ended"):
         informer.add_handler(on_add=ignore)
@@ -348,27 +350,27 @@ async def test_after_the_end(source: FakeListerWatcher) -> None:
     "controller-runtime: priorityqueue_test.go, controller_test.go: no Reconcile before every handler has processed the initial list",
     verdict="same",
 )
-async def test_late_handler(source: FakeListerWatcher) -> None:
+async def test_late_handler_syncs_after_its_initial_calls(source: FakeListerWatcher) -> None:
     """When a handler is added late, it should be synced once its calls for what was there have returned, and no sooner."""
     source.create("pod1")
-    async with following(source) as (informer, _):
-        gate, told = asyncio.Event(), list[str]()
+    async with running_informer(source) as (informer, _):
+        gate, delivered = asyncio.Event(), list[str]()
 
         async def on_add(obj: KubeObject) -> None:
             await gate.wait()
-            told.append(obj.name)
+            delivered.append(obj.name)
 
         registration = informer.add_handler(on_add=on_add)
         source.create("pod2")
         await settle()
-        assert (registration.has_synced, registration.backlog, told) == (
+        assert (registration.has_synced, registration.backlog, delivered) == (
             False,
             3,
             [],
         )  # the end of the initial ones waits too
         gate.set()
         await settle()
-        assert (registration.has_synced, registration.backlog, told) == (True, 0, ["pod1", "pod2"])
+        assert (registration.has_synced, registration.backlog, delivered) == (True, 0, ["pod1", "pod2"])
 
 
 @pytest.mark.upstream("shared_informer_test.go: SharedInformerShutdown (3)", verdict="same")
@@ -396,7 +398,7 @@ async def test_no_task_is_left(source: FakeListerWatcher, when: str) -> None:
 )
 @pytest.mark.upstream("shared_informer_test.go: RemoveEventHandler_SynchronousShutdown", verdict="same")
 @pytest.mark.parametrize("fails", [False, True])
-async def test_removal_while_a_call_runs(source: FakeListerWatcher, fails: bool) -> None:
+async def test_removal_waits_for_the_running_call(source: FakeListerWatcher, fails: bool) -> None:
     """When a handler is removed while its call runs, the removal should return after the call, and no other call come."""
     events: list[str] = []
 
@@ -407,7 +409,7 @@ async def test_removal_while_a_call_runs(source: FakeListerWatcher, fails: bool)
         if fails:
             raise ValueError("no")
 
-    async with following(source) as (informer, told):
+    async with running_informer(source) as (informer, delivered):
         registration = informer.add_handler(on_add=slow)
         source.create("a")
         source.create("b")
@@ -416,13 +418,13 @@ async def test_removal_while_a_call_runs(source: FakeListerWatcher, fails: bool)
         events.append("removed")
         source.create("c")
         await asyncio.sleep(60)
-        assert len(told) == 3
+        assert len(delivered) == 3
     assert events == ["begin a", "end a", "removed"]
 
 
 @pytest.mark.upstream("shared_informer_test.go: ShutDownEventHandler_Lifecycles (3)", verdict="same")
 @pytest.mark.parametrize("when", ["never started", "added early", "added late"])
-async def test_removal_returns(source: FakeListerWatcher, when: str) -> None:
+async def test_removal_of_an_idle_handler_returns_at_once(source: FakeListerWatcher, when: str) -> None:
     """When a handler is removed at any time of its life, that should return at once when it is idle."""
     source.create("a")
     informer: SharedInformer[KubeObject] = SharedInformer(source)
@@ -441,7 +443,7 @@ async def test_removal_returns(source: FakeListerWatcher, when: str) -> None:
 
 
 @pytest.mark.upstream("util/workqueue: *_test.go: queue: GarbageCollection", verdict="same")
-async def test_what_was_handled_is_referenced_by_nobody() -> None:
+async def test_deleted_object_is_freed_after_it_is_handled() -> None:
     """When an object was deleted, its handler is done and the next change has come, nothing should refer to it any more."""
 
     class Value:
@@ -449,7 +451,7 @@ async def test_what_was_handled_is_referenced_by_nobody() -> None:
 
     source = FakeListerWatcher(PODS)
     source.create("a")
-    async with following(DegradedListerWatcher(source, decode=lambda _: Value())) as (informer, told):
+    async with running_informer(DegradedListerWatcher(source, decode=lambda _: Value())) as (informer, delivered):
         value = weakref.ref(informer.lister.get("a", namespace="default"))
         assert value() is not None
         source.update("a", 2)
@@ -459,6 +461,6 @@ async def test_what_was_handled_is_referenced_by_nobody() -> None:
         source.create("b")  # the latest change may still stand in a frame that waits for the next
         await settle()
         gc.collect()
-        assert len(told) == 4
+        assert len(delivered) == 4
         assert value() is None
         assert second() is None

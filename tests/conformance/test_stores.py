@@ -25,7 +25,7 @@ from informer.cache.store import Cache
 from informer.core.objects import make_key
 from informer.testing import FakeListerWatcher
 
-from .support import NODES, PODS, Scripted, following, gone, names, page, pod, pods, settle
+from .support import NODES, PODS, Scripted, gone, names, page, pod, pods, running_informer, settle
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def source() -> FakeListerWatcher:
 
 @pytest.mark.upstream("store_test.go: Cache, CacheWithTransformer, Index", verdict="same")
 @pytest.mark.parametrize("transformed", [False, True])
-async def test_store(source: FakeListerWatcher, transformed: bool) -> None:
+async def test_reads_reflect_every_change(source: FakeListerWatcher, transformed: bool) -> None:
     """When objects are added, updated, deleted and replaced, get, list and index should follow."""
 
     def decode(obj: KubeObject) -> tuple[str, object]:
@@ -73,8 +73,8 @@ async def test_store(source: FakeListerWatcher, transformed: bool) -> None:
     "thread_safe_store_test.go: ThreadSafeStoreDeleteRemovesEmptySetsFromIndex, ThreadSafeStoreAddKeepsNonEmptySetPostDeleteFromIndex",
     verdict="same",
 )
-def test_empty_values_of_an_index() -> None:
-    """When the last object of a value goes, the value should go; when another one stays, it should stay."""
+def test_index_value_disappears_with_its_last_object() -> None:
+    """When the last object with an index value is removed, it should remove that value from the index, and not before."""
     cache: Cache[KubeObject] = Cache()
     cache.add_index("one", lambda obj: ["same"])
     for number in range(5):
@@ -88,7 +88,7 @@ def test_empty_values_of_an_index() -> None:
 
 
 @pytest.mark.upstream("thread_safe_store_test.go: ThreadSafeStoreIndexingFunctionsWithMultipleValues", verdict="same")
-def test_several_values_of_one_object() -> None:
+def test_object_is_found_under_each_index_value() -> None:
     """When objects have several values, with some twice, a look-up should find exactly those that have it now."""
     randomly = random.Random(3)
     cache: Cache[KubeObject] = Cache()
@@ -113,7 +113,7 @@ def test_several_values_of_one_object() -> None:
 
 
 @pytest.mark.upstream("listers_test.go, dynamiclister/lister_test.go: ListAll (3)", verdict="same")
-def test_large_cache() -> None:
+def test_selector_filters_a_large_cache() -> None:
     """When a tenth of a large cache has a label, a selector should find that tenth, all, or none."""
     cache: Cache[int] = Cache()
     for number in range(20_000):
@@ -130,14 +130,14 @@ def test_large_cache() -> None:
 
 @pytest.mark.upstream("listers_test.go, dynamiclister/lister_test.go: dynamiclister (4)", verdict="same")
 @pytest.mark.parametrize("resource", [PODS, NODES], ids=str)
-async def test_get_and_list(resource: Resource) -> None:
+async def test_reading_a_missing_object_raises(resource: Resource) -> None:
     """When namespaced or cluster-scoped objects are read by name or listed, what is missing should be an error."""
     source = FakeListerWatcher(resource)
     source.create("a", namespace="red")
     if resource.namespaced:
         source.create("a", namespace="blue")
     where = "red" if resource.namespaced else ""
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         lister = informer.lister
         assert lister.get("a", namespace=where).namespace == where
         assert [obj.namespace for obj in lister.list(namespace=where)] == [where]
@@ -154,10 +154,10 @@ async def test_get_and_list(resource: Resource) -> None:
     reason="it is prevented, not detected: objects are immutable bytes, and each reader decodes a tree of his own; `metadata`, decoded once, is read-only",
 )
 @pytest.mark.upstream("controller-runtime: cache_test.go: deep copy unless disabled", verdict="same")
-async def test_readers_cannot_reach_each_other(source: FakeListerWatcher) -> None:
+async def test_reader_cannot_modify_what_others_see(source: FakeListerWatcher) -> None:
     """When a reader changes what it got, no other reader should see it; the object itself cannot be changed."""
     source.create("a", {"n": [1]}, labels={"x": "y"})
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         first = informer.lister.get("a", namespace="default")
         first["spec"]["n"].append(2)
         first.to_dict()["spec"]["n"].clear()
@@ -176,9 +176,11 @@ async def test_readers_cannot_reach_each_other(source: FakeListerWatcher) -> Non
     verdict="different",
     reason="no overlay of one's own writes, which then has to be reconciled with the cache: `wait_for_version` waits until the cache itself has the write",
 )
-async def test_reading_ones_own_writes(source: FakeListerWatcher) -> None:
-    """When a writer waits for the version of its write, it should read that state or a newer one, and no ghost."""
-    async with following(source) as (informer, _):
+async def test_wait_for_version_reads_the_callers_write(source: FakeListerWatcher) -> None:
+    """When a writer waits for the version of its write, it should read that state or a newer one, and no deleted
+    object.
+    """
+    async with running_informer(source) as (informer, _):
 
         async def read(version: str) -> tuple[str, object] | None:
             await informer.wait_for_version(version, timeout=1)
@@ -208,8 +210,8 @@ async def test_reading_ones_own_writes(source: FakeListerWatcher) -> None:
     verdict="different",
     reason="a name is no claim and never refused: informers of the same resource and name share a series; what one publishes goes with it",
 )
-async def test_names_in_metrics(source: FakeListerWatcher) -> None:
-    """When two informers of one resource have names, their metrics should be told apart, and go with the informer."""
+async def test_named_informers_have_separate_metrics(source: FakeListerWatcher) -> None:
+    """When two informers of one resource have names, it should label their metrics separately, and remove them on stop."""
     registry = CollectorRegistry()
 
     def objects() -> dict[str, float]:
@@ -218,7 +220,10 @@ async def test_names_in_metrics(source: FakeListerWatcher) -> None:
 
     async def follow_both() -> None:
         empty = FakeListerWatcher(PODS)
-        async with following(source, registry=registry, name="one"), following(empty, registry=registry, name="two"):
+        async with (
+            running_informer(source, registry=registry, name="one"),
+            running_informer(empty, registry=registry, name="two"),
+        ):
             assert objects() == {"one": 1.0, "two": 0.0}
 
     source.create("a")
@@ -252,7 +257,9 @@ class Controller:
     ],
     ids=["function", "method", "object", "partial", "lambda", "given"],
 )
-def test_handler_names(source: FakeListerWatcher, function: object, given: str, expected: str) -> None:
+def test_every_callable_gets_a_readable_handler_name(
+    source: FakeListerWatcher, function: object, given: str, expected: str
+) -> None:
     """When a handler is any kind of callable, it should have a readable name, and a given one goes first."""
     informer: SharedInformer[KubeObject] = SharedInformer(source)
     assert informer.add_handler(on_add=function, name=given).name == expected  # type: ignore[arg-type]
@@ -262,7 +269,7 @@ def test_handler_names(source: FakeListerWatcher, function: object, given: str, 
     "identity_test.go, event_handler_name_test.go, object-names_test.go: object-names", verdict="same"
 )
 @pytest.mark.parametrize(("namespace", "name", "key"), [("ns", "n", "ns/n"), ("", "n", "n")])
-async def test_object_names(namespace: str, name: str, key: str) -> None:
+async def test_key_round_trips_to_namespace_and_name(namespace: str, name: str, key: str) -> None:
     """When namespace and name are joined to a key, it should lead back to them."""
     assert make_key(namespace, name) == key
     state: State[None] = State()
@@ -276,8 +283,10 @@ async def test_object_names(namespace: str, name: str, key: str) -> None:
     verdict="different",
     reason="one generic API, so there is no untyped layer to convert to, and no filtering handler: a filter is an `if` in the handler, or a selector",
 )
-async def test_typed_objects(source: FakeListerWatcher) -> None:
-    """When objects have a type, any subset of callbacks should get it, and deletions too; none at all is an error."""
+async def test_callbacks_receive_typed_objects(source: FakeListerWatcher) -> None:
+    """When objects are decoded into a type, it should pass that type to every callback, and require at least one
+    callback.
+    """
 
     class Size(int):
         pass
@@ -308,19 +317,19 @@ async def test_typed_objects(source: FakeListerWatcher) -> None:
     assert {type(size) for size in added + deleted} == {Size}
 
 
-async def test_options_need_no_metrics(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_registry_means_no_metrics(source: FakeListerWatcher, monkeypatch: pytest.MonkeyPatch) -> None:
     """When there is no registry, nothing should be published anywhere."""
     default = CollectorRegistry()  # managers of earlier tests have used the real one
     monkeypatch.setattr("prometheus_client.REGISTRY", default)
     monkeypatch.setattr("prometheus_client.registry.REGISTRY.register", default.register)
     assert InformerOptions().registry is None
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         assert names(informer) == []
         assert not list(default.collect())
 
 
 async def test_page_of_a_script_is_repeated() -> None:
-    """When a script has one page, every LIST should get it (the fake itself)."""
-    async with following(Scripted([page("1", *pods("a"))])) as (informer, _):
+    """When the scripted test source has only one page, it should return that page for every LIST."""
+    async with running_informer(Scripted([page("1", *pods("a"))])) as (informer, _):
         await informer.relist()
         assert names(informer) == ["a"]

@@ -24,7 +24,7 @@ from informer import (
 from informer.testing import End, FakeApiServer, FakeListerWatcher, faults, match
 from informer.testing.faults import Fault, Script
 
-from .support import PODS, SILENCE, Scripted, following, line, page, pod, pods, settle, tree
+from .support import PODS, SILENCE, Scripted, line, page, pod, pods, running_informer, settle, tree
 
 
 @pytest.fixture
@@ -81,31 +81,31 @@ def _status(code: int, reason: str = "") -> dict[str, object]:
         "odd-bookmark",
     ],
 )
-async def test_trouble_with_a_watch(server: FakeApiServer, trouble: Fault, lists: int) -> None:
-    """When a watch meets trouble twice, a later one should go on from the last version, and nothing be told twice."""
+async def test_failed_watch_resumes_without_duplicates(server: FakeApiServer, trouble: Fault, lists: int) -> None:
+    """When a watch fails twice, it should resume from the last version, and deliver no event twice."""
     server.create(PODS, {"metadata": {"name": "before"}})
     server.faults.add(match("watch", PODS), trouble, times=2)
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS)) as (_, told),
+        running_informer(ApiListerWatcher(api, PODS)) as (_, delivered),
     ):
         server.create(PODS, {"metadata": {"name": "during"}})
         await asyncio.sleep(250 if isinstance(trouble, faults.NoAnswer) else 120)  # an answer may take 120 s
         server.create(PODS, {"metadata": {"name": "after"}})
         await asyncio.sleep(1)
-        assert [text.split("@")[0] for text in told] == ["add before", "add during", "add after"]
+        assert [text.split("@")[0] for text in delivered] == ["add before", "add during", "add after"]
         assert len(server.lists(PODS)) >= lists
         assert (len(server.lists(PODS)) > 1) == (lists > 1)
         assert server.open_watches(PODS) == 1
 
 
-async def test_streams_that_close_again_and_again() -> None:
+async def test_short_watches_deliver_each_event_once() -> None:
     """When streams bring one event each and close, all events should arrive once, whatever their versions look like."""
     versions = ["2", "5", "900", "31", "abc", "7"]
     source = Scripted(watches=[[pod(f"p{version}", version), 2.0] for version in versions])
-    async with following(source) as (_, told):
+    async with running_informer(source) as (_, delivered):
         await asyncio.sleep(120)
-    assert told == [f"add p{version}@{version}" for version in versions]
+    assert delivered == [f"add p{version}@{version}" for version in versions]
     assert source.versions("WATCH") == ["1", *versions]
     assert source.versions("LIST") == [""]
 
@@ -148,7 +148,7 @@ def removed(change: Change[KubeObject]) -> bool:
 @pytest.mark.parametrize(
     "case", ["in order", "same change", "there already", "timeout", "error", "end", "never synced"]
 )
-async def test_waiting_for_conditions(source: FakeListerWatcher, case: str) -> None:
+async def test_changes_can_be_used_to_wait_for_conditions(source: FakeListerWatcher, case: str) -> None:
     """When a program waits for conditions by iterating over changes, each should be met in order, or time be up."""
     if case == "there already":
         source.create("a", 2)
@@ -190,7 +190,7 @@ async def test_waiting_for_conditions(source: FakeListerWatcher, case: str) -> N
 
 
 @pytest.mark.upstream("tools/watch/informerwatcher_test.go: InformerWatcherDeletedFinalStateUnknown", verdict="same")
-async def test_gone_during_an_outage() -> None:
+async def test_relist_reports_an_object_deleted_during_an_outage() -> None:
     """When the watch has expired and the new list is empty, the stream should bring a deletion with the last known object."""
     expired = ApiError("gone", status=410, reason="Gone")
     source = Scripted([page("1", *pods("a")), page("10")], [[expired], [SILENCE]])
@@ -211,8 +211,10 @@ async def test_gone_during_an_outage() -> None:
 
 
 @pytest.mark.upstream("testing/fake_controller_source_test.go: RCNumber, ResetWatch", verdict="same")
-async def test_the_fake_replays_and_forgets(source: FakeListerWatcher) -> None:
-    """When the fake is watched from an old version, it should replay what came after it, and after a reset refuse it."""
+async def test_fake_source_replays_history_until_it_is_compacted(source: FakeListerWatcher) -> None:
+    """When the fake source is watched from an old version, it should replay later events, or reject the watch after a
+    reset.
+    """
     start = source.cluster.resource_version
     for name in ("a", "b", "c"):
         source.create(name)

@@ -24,12 +24,11 @@ from informer.testing.faults import Script
 
 from .support import (
     BROKEN,
-    MARK,
     PODS,
     SILENCE,
     Scripted,
     Step,
-    following,
+    final_bookmark,
     gone,
     line,
     mark,
@@ -38,6 +37,7 @@ from .support import (
     pod,
     pods,
     record,
+    running_informer,
     settle,
     tasks,
     tree,
@@ -68,11 +68,11 @@ TOO_MANY = ApiError("slow down", status=429, reason="TooManyRequests")
     ],
 )
 async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expected: list[str]) -> None:
-    """When streaming lists are asked for or not, and served or not, the requests should be these."""
-    stream: list[Step] = [pod("a", "1"), MARK("1"), SILENCE]
+    """When streaming lists are enabled, it should try one and fall back to a LIST if needed, and otherwise only LIST."""
+    stream: list[Step] = [pod("a", "1"), final_bookmark("1"), SILENCE]
     watches = {"list": [], "stream": [stream], "auto": [stream]}[initial_list] if can_stream else [INVALID]
     source = Scripted([page("1", *pods("a"))], watches)
-    async with following(source, initial_list=initial_list) as (informer, _):
+    async with running_informer(source, initial_list=initial_list) as (informer, _):
         assert names(informer) == ["a"]
         assert source.asked == expected
 
@@ -83,10 +83,12 @@ async def test_streaming_is_an_option(initial_list: str, can_stream: bool, expec
     reason="after 60 s without an event (10 s with `auto`) it does not only warn: it LISTs from then on, since a server that never sends the mark would keep it out for ever (kubernetes#139716)",
 )
 @pytest.mark.parametrize(("initial_list", "seconds"), [("stream", 60.0), ("auto", 10.0)])
-async def test_silence_before_the_mark(caplog: pytest.LogCaptureFixture, initial_list: str, seconds: float) -> None:
-    """When a streaming list falls silent without its mark, one warning should say so and a LIST follow; not in a watch."""
+async def test_silent_streaming_list_falls_back_with_a_warning(
+    caplog: pytest.LogCaptureFixture, initial_list: str, seconds: float
+) -> None:
+    """When a stream goes silent before its final bookmark, it should warn once and list; silence after it is allowed."""
     source = Scripted([page("1", *pods("a"))], [[1.0, pod("a", "1"), SILENCE]])
-    async with following(source, initial_list=initial_list, sync=False) as (informer, _):
+    async with running_informer(source, initial_list=initial_list, sync=False) as (informer, _):
         await asyncio.sleep(seconds)
         assert not informer.health.synced
         await asyncio.sleep(2)
@@ -100,26 +102,26 @@ async def test_silence_before_the_mark(caplog: pytest.LogCaptureFixture, initial
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchListResourceVersion", verdict="same")
 @pytest.mark.parametrize(
     ("steps", "version"),
-    [([], ""), ([pod("a", "1")], ""), ([pod("a", "1"), MARK("2"), BROKEN], "2")],
+    [([], ""), ([pod("a", "1")], ""), ([pod("a", "1"), final_bookmark("2"), BROKEN], "2")],
     ids=["no events", "added only", "added and mark"],
 )
-async def test_version_to_go_on_from(steps: Sequence[Step], version: str) -> None:
-    """When a streaming list breaks, the next one should ask for the mark's version, and for none when there was no mark."""
-    source = Scripted(watches=[steps, [MARK("3"), SILENCE]])
-    async with following(source, initial_list="stream", sync=False):
+async def test_broken_stream_resumes_only_from_its_final_bookmark(steps: Sequence[Step], version: str) -> None:
+    """When a streaming list breaks, it should resume from the version of its final bookmark, or without one start over."""
+    source = Scripted(watches=[steps, [final_bookmark("3"), SILENCE]])
+    async with running_informer(source, initial_list="stream", sync=False):
         await asyncio.sleep(5)
     assert source.asked == ["STREAM rv=", f"STREAM rv={version}"]
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: no bookmark", verdict="same")
-async def test_nothing_is_published_without_the_mark() -> None:
-    """When the stop comes before the mark, nothing should have been published."""
+async def test_nothing_is_published_before_the_final_bookmark() -> None:
+    """When the informer stops before a streaming list's final bookmark, it should have published nothing."""
     source = Scripted(watches=[[pod("a", "1"), SILENCE]])
-    async with following(source, initial_list="stream", sync=False) as (informer, told):
+    async with running_informer(source, initial_list="stream", sync=False) as (informer, delivered):
         await asyncio.sleep(1)
         with pytest.raises(NotSyncedError):
             informer.lister.list()
-    assert told == []
+    assert delivered == []
     assert source.asked == ["STREAM rv="]
 
 
@@ -128,11 +130,11 @@ async def test_nothing_is_published_without_the_mark() -> None:
     verdict="different",
     reason="a broken connection or an overload (429, 503, 504) says nothing about streaming lists, and a LIST costs a struggling server most: it is asked for again as a stream, with backoff; 403 and 500 lead to a LIST that time, two streams that end without the mark to LIST for good",
 )
-async def test_errors_of_a_streaming_list() -> None:
-    """When a streaming list is refused with 503, it should be asked for again; when two break, a LIST should follow."""
+async def test_streaming_list_is_retried_before_it_falls_back() -> None:
+    """When a streaming list gets 503, it should retry it, and when two of them break, it should send a LIST."""
     refused = ApiError("x", status=503, reason="ServiceUnavailable")
     source = Scripted([page("1", *pods("p1"))], [refused, [BROKEN], [BROKEN], [pod("p2", "2"), 1.0, BROKEN]])
-    async with following(source, initial_list="stream") as (informer, _):
+    async with running_informer(source, initial_list="stream") as (informer, _):
         assert source.asked == [*["STREAM rv="] * 3, "LIST rv= limit=500", "WATCH rv=1"]
         await asyncio.sleep(30)
         assert source.asked[5:] == ["LIST rv=2", "WATCH rv=1"]
@@ -140,10 +142,10 @@ async def test_errors_of_a_streaming_list() -> None:
 
 
 @pytest.mark.parametrize("status", [403, 500])
-async def test_a_server_that_trips_over_streaming_lists(status: int) -> None:
-    """When a streaming list is refused with 403 or 500, the sync should be reached with a LIST, after a delay."""
+async def test_403_or_500_on_a_streaming_list_falls_back(status: int) -> None:
+    """When a streaming list gets 403 or 500, it should sync with a LIST after a delay."""
     source = Scripted([page("1", *pods("p1"))], [ApiError("x", status=status), [SILENCE]])
-    async with following(source, initial_list="stream") as (informer, _):
+    async with running_informer(source, initial_list="stream") as (informer, _):
         await asyncio.sleep(1)
         assert source.asked == ["STREAM rv=", "LIST rv= limit=500", "WATCH rv=1"]
         assert names(informer) == ["p1"]
@@ -155,10 +157,10 @@ async def test_a_server_that_trips_over_streaming_lists(status: int) -> None:
     reason="also for 400 and 405, without a delay, and remembered: upstream asks for a streaming list again each time",
 )
 @pytest.mark.parametrize("status", [400, 405, 422])
-async def test_a_server_without_streaming_lists(status: int) -> None:
-    """When a streaming list is refused as unknown, a LIST should follow at once, and LISTs from then on."""
+async def test_unsupported_streaming_falls_back_for_good(status: int) -> None:
+    """When the server does not support streaming lists, it should send a LIST at once, and only LISTs from then on."""
     source = Scripted([page("1", *pods("p1"))], [ApiError("x", status=status), [pod("p2", "2"), 1.0, BROKEN]])
-    async with following(source, initial_list="stream") as (informer, _):
+    async with running_informer(source, initial_list="stream") as (informer, _):
         assert names(informer) == ["p1", "p2"]
         assert source.delays == [0.0, 0.0]
         await asyncio.sleep(5)
@@ -166,52 +168,59 @@ async def test_a_server_without_streaming_lists(status: int) -> None:
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: synced after marker", verdict="same")
-async def test_synced_after_the_mark() -> None:
-    """When the mark comes, what came before it should be the store, with one request in all."""
-    source = Scripted(watches=[[pod("p1", "1"), pod("p2", "2"), MARK("2"), SILENCE]])
-    async with following(source, initial_list="stream") as (informer, told):
+async def test_final_bookmark_syncs_the_cache() -> None:
+    """When a streaming list's final bookmark arrives, it should publish the preceding objects, with one request in all."""
+    source = Scripted(watches=[[pod("p1", "1"), pod("p2", "2"), final_bookmark("2"), SILENCE]])
+    async with running_informer(source, initial_list="stream") as (informer, delivered):
         assert names(informer) == ["p1", "p2"]
         await informer.wait_for_version("2", timeout=0)
-    assert told == ["add p1@1 initial", "add p2@2 initial"]
+    assert delivered == ["add p1@1 initial", "add p2@2 initial"]
     assert source.asked == ["STREAM rv="]
 
 
 @pytest.mark.upstream(
     "reflector_watchlist_test.go: WatchList: updates and deletes during the initial phase", verdict="same"
 )
-async def test_changes_before_the_mark() -> None:
-    """When objects change and go before the mark, the store should have the last state, told once."""
-    steps: list[Step] = [pod("p1", "1"), pod("p2", "2"), pod("p1", "3"), pod("p3", "4"), gone("p3", "5"), MARK("6")]
+async def test_changes_during_a_streaming_list_are_collapsed() -> None:
+    """When objects change or are deleted before the final bookmark, it should store and deliver only their last state."""
+    steps: list[Step] = [
+        pod("p1", "1"),
+        pod("p2", "2"),
+        pod("p1", "3"),
+        pod("p3", "4"),
+        gone("p3", "5"),
+        final_bookmark("6"),
+    ]
     source = Scripted(watches=[[*steps, SILENCE]])
-    async with following(source, initial_list="stream") as (_, told):
+    async with running_informer(source, initial_list="stream") as (_, delivered):
         pass
-    assert sorted(told) == ["add p1@3 initial", "add p2@2 initial"]
+    assert sorted(delivered) == ["add p1@3 initial", "add p2@2 initial"]
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: retries 429", verdict="same")
-async def test_streaming_list_and_too_many_requests() -> None:
-    """When a streaming list is refused twice with 429, the same request should come a third time, and no LIST."""
-    source = Scripted(watches=[TOO_MANY, TOO_MANY, [pod("p1", "1"), MARK("1"), SILENCE]])
-    async with following(source, initial_list="stream") as (informer, _):
+async def test_429_on_a_streaming_list_is_retried() -> None:
+    """When a streaming list gets 429 twice, it should send the same request a third time, and no LIST."""
+    source = Scripted(watches=[TOO_MANY, TOO_MANY, [pod("p1", "1"), final_bookmark("1"), SILENCE]])
+    async with running_informer(source, initial_list="stream") as (informer, _):
         assert names(informer) == ["p1"]
     assert source.asked == ["STREAM rv="] * 3
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: stream closed before the marker", verdict="same")
-async def test_stream_closed_before_the_mark() -> None:
-    """When a streaming list is closed before its mark, the same request should follow, and the first part be forgotten."""
-    source = Scripted(watches=[[pod("old", "1"), 5.0], [pod("new", "2"), MARK("2"), SILENCE]])
-    async with following(source, initial_list="stream") as (_, told):
+async def test_unfinished_streaming_list_is_discarded_and_retried() -> None:
+    """When a streaming list closes before its final bookmark, it should discard its objects, and repeat the request."""
+    source = Scripted(watches=[[pod("old", "1"), 5.0], [pod("new", "2"), final_bookmark("2"), SILENCE]])
+    async with running_informer(source, initial_list="stream") as (_, delivered):
         pass
     assert source.asked == ["STREAM rv="] * 2
-    assert told == ["add new@2 initial"]
+    assert delivered == ["add new@2 initial"]
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: stream closed after the sync", verdict="same")
-async def test_stream_closed_after_the_sync() -> None:
-    """When the stream is closed after the mark, an ordinary watch should go on from the last event."""
-    source = Scripted(watches=[[pod("p1", "1"), MARK("2"), pod("p3", "3"), 1.0], [pod("p4", "4"), SILENCE]])
-    async with following(source, initial_list="stream") as (informer, _):
+async def test_finished_streaming_list_resumes_as_a_watch() -> None:
+    """When the stream closes after its final bookmark, it should resume with an ordinary watch from the last event."""
+    source = Scripted(watches=[[pod("p1", "1"), final_bookmark("2"), pod("p3", "3"), 1.0], [pod("p4", "4"), SILENCE]])
+    async with running_informer(source, initial_list="stream") as (informer, _):
         await asyncio.sleep(1)
         assert source.asked == ["STREAM rv=", "WATCH rv=3"]
         assert names(informer) == ["p1", "p3", "p4"]
@@ -222,27 +231,29 @@ async def test_stream_closed_after_the_sync() -> None:
     verdict="stricter",
     reason="the newest state is asked for at once; upstream first waits and asks for the expired version again",
 )
-async def test_expired_after_the_sync() -> None:
-    """When the watch after the streaming list is refused with 410, a streaming list of the newest state should follow."""
+async def test_410_causes_a_new_streaming_list() -> None:
+    """When the watch after a streaming list gets 410, it should stream the latest state again."""
     expired = ApiError("too old", status=410, reason="Expired")
-    source = Scripted(watches=[[pod("p1", "1"), MARK("2"), 1.0], expired, [pod("p2", "9"), MARK("9"), SILENCE]])
-    async with following(source, initial_list="stream") as (informer, told):
+    source = Scripted(
+        watches=[[pod("p1", "1"), final_bookmark("2"), 1.0], expired, [pod("p2", "9"), final_bookmark("9"), SILENCE]]
+    )
+    async with running_informer(source, initial_list="stream") as (informer, delivered):
         await asyncio.sleep(1)
         assert source.asked == ["STREAM rv=", "WATCH rv=2", "STREAM rv="]
         assert source.delays == [1.0, 0.0]
         assert names(informer) == ["p2"]
-    assert told == ["add p1@1 initial", "delete p1@1 unknown", "add p2@9"]
+    assert delivered == ["add p1@1 initial", "delete p1@1 unknown", "add p2@9"]
 
 
 @pytest.mark.upstream("reflector_watchlist_test.go: WatchList: annotation value false", verdict="same")
 @pytest.mark.parametrize(("value", "synced"), [("true", True), ("false", False), ("True", False), ("", False)])
-async def test_value_of_the_annotation(server: FakeApiServer, value: str, synced: bool) -> None:
+async def test_only_the_annotation_true_ends_a_streaming_list(server: FakeApiServer, value: str, synced: bool) -> None:
     """When the annotation of a bookmark is not "true", the list should not be taken for complete."""
     script = Script(line("ADDED", tree("p1", "1")), line("BOOKMARK", mark("2", value)), End.STALL)
     server.faults.add(match("watch", PODS), script)
     async with (
         server.api_client() as api,
-        following(ApiListerWatcher(api, PODS), initial_list="stream", sync=False) as (informer, _),
+        running_informer(ApiListerWatcher(api, PODS), initial_list="stream", sync=False) as (informer, _),
     ):
         await asyncio.sleep(5)
         assert informer.health.synced is synced
@@ -254,7 +265,7 @@ async def test_value_of_the_annotation(server: FakeApiServer, value: str, synced
     reason="no detector that panics in production; the equality itself is the test",
 )
 @pytest.mark.parametrize("transformed", [False, True])
-async def test_both_ways_bring_the_same(transformed: bool) -> None:
+async def test_listing_and_streaming_give_equal_stores(transformed: bool) -> None:
     """When the same objects are listed and streamed, transformed or not, both stores should be equal."""
     stores = []
     for initial_list in ("list", "stream"):
@@ -263,8 +274,8 @@ async def test_both_ways_bring_the_same(transformed: bool) -> None:
             source.create(f"p{number}", {"n": number}, labels={"odd": str(number % 2)})
         source.delete("p3")
         used = DegradedListerWatcher(source, decode=lambda obj: obj["spec"]) if transformed else source
-        async with following(used, initial_list=initial_list) as (informer, told):
-            stores.append((sorted(map(str, informer.lister.list())), sorted(told)))
+        async with running_informer(used, initial_list=initial_list) as (informer, delivered):
+            stores.append((sorted(map(str, informer.lister.list())), sorted(delivered)))
     assert stores[0] == stores[1]
     assert len(stores[0][0]) == 19
 
@@ -278,11 +289,11 @@ async def test_both_ways_bring_the_same(transformed: bool) -> None:
     reason="an expired token begins the LIST anew, the second one asks once for everything; see FullListIfExpired",
 )
 @pytest.mark.parametrize("pages", [0, 1, 2, 3])
-async def test_pages_of_a_list(pages: int) -> None:
+async def test_list_of_any_number_of_pages_is_complete(pages: int) -> None:
     """When a list has none to three pages, it should be complete, and count as paged from two on."""
     answers = [page("5", pod(f"p{n}", "1"), token=f"C{n}" if n < pages else "") for n in range(1, pages + 1)]
     source = Scripted([*(answers or [page("5")]), page("6")], [[BROKEN]])
-    async with following(source) as (informer, _):
+    async with running_informer(source) as (informer, _):
         assert names(informer) == [f"p{n}" for n in range(1, pages + 1)]
         await asyncio.sleep(10)
     expected = ["LIST rv= limit=500", *(f"LIST limit=500 continue=C{n}" for n in range(1, pages)), "WATCH rv=5"]
@@ -296,8 +307,8 @@ async def test_pages_of_a_list(pages: int) -> None:
     reason="pages are published together or not at all: nobody sees the first page of a list whose second one fails",
 )
 @pytest.mark.parametrize("end", ["error", "stop"])
-async def test_no_half_list(end: str) -> None:
-    """When the second page fails, or the stop comes while it is awaited, nobody should have seen the first one."""
+async def test_incomplete_list_is_never_published(end: str) -> None:
+    """When the second page fails or the informer stops before it, it should not publish the first page."""
 
     async def never() -> Page[KubeObject]:
         await asyncio.Event().wait()
@@ -306,7 +317,7 @@ async def test_no_half_list(end: str) -> None:
     second = OSError("reset") if end == "error" else never
     source = Scripted([page("5", *pods("a"), token="C1"), second, page("6", *pods("b"))])
     informer: SharedInformer[KubeObject] = SharedInformer(source)
-    told = record(informer)
+    delivered = record(informer)
     async with informer:
         await asyncio.sleep(0.1)
         with pytest.raises(NotSyncedError):
@@ -314,15 +325,15 @@ async def test_no_half_list(end: str) -> None:
         if end == "error":
             await informer.wait_for_sync(timeout=10)
             await settle()
-    assert told == (["add b@1 initial"] if end == "error" else [])
+    assert delivered == (["add b@1 initial"] if end == "error" else [])
     assert not tasks()
     with pytest.raises(InformerError):
         record(informer)
 
 
-async def test_ordinary_bookmarks_before_the_mark_are_no_mark() -> None:
-    """When ordinary bookmarks come before the mark, they should neither publish the list nor be asked from again."""
-    source = Scripted(watches=[[pod("a", "1"), Bookmark("7"), 1.0], [MARK("9"), SILENCE]])
-    async with following(source, initial_list="stream") as (_, told):
+async def test_ordinary_bookmark_does_not_end_a_streaming_list() -> None:
+    """When an ordinary bookmark arrives during a streaming list, it should neither publish the list nor resume from it."""
+    source = Scripted(watches=[[pod("a", "1"), Bookmark("7"), 1.0], [final_bookmark("9"), SILENCE]])
+    async with running_informer(source, initial_list="stream") as (_, delivered):
         assert source.versions("STREAM") == ["", ""]
-        assert told == []
+        assert delivered == []

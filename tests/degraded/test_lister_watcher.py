@@ -37,7 +37,7 @@ def shape(items: object) -> list[str]:
     return [("-" if isinstance(item, Withheld) else "+") + item.key.rpartition("/")[2] for item in items]
 
 
-def told(quarantine: Quarantine) -> list[tuple[str, str]]:
+def record_transitions(quarantine: Quarantine) -> list[tuple[str, str]]:
     changes = Changes()
     changes.context = quarantine.subscribe(
         lambda c: changes.append((str(c.transition), c.entry.key.rpartition("/")[2]))
@@ -271,7 +271,7 @@ async def test_repaired_bytes_under_the_same_version_recover():
     """
     changed = widget("b", "5", {"drainTimeout": "1m"})
     source = degraded([bad("b", "5")], [changed])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     await source.list(FIRST)
     assert shape((await source.list(FIRST)).items) == ["+b"]
     assert changes == [("added", "b"), ("recovered", "b")]
@@ -288,7 +288,7 @@ async def test_watch_validates_each_event_separately():
         Deleted("team-a/x", "u-x", "7", widget("x", "7").object),
     ]
     source = degraded(events=events)
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     found = await receive(source)
     assert [type(event) for event in found] == [Item, Withheld, Bookmark, Withheld, Item, Deleted]
     assert found[0] is events[0]
@@ -301,7 +301,7 @@ async def test_watch_validates_each_event_separately():
 async def test_edits_of_an_invalid_object_cause_no_request():
     """When an invalid object is edited sixty times, it should send no extra request, and notify subscribers once."""
     source = degraded(events=[bad("x", str(i), annotations={"n": str(i)}) for i in range(60)])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     found = await receive(source)
     assert [event.resource_version for event in found] == [str(i) for i in range(60)]
     assert source._source.calls == [WatchOptions(resource_version="1")]
@@ -324,7 +324,7 @@ async def test_finalizers_and_deletion_timestamp_count_as_changes(before, after)
     source = degraded(
         events=[bad("x", "1", **before), bad("x", "2", **after), bad("x", "3", labels={"a": "b"}, **after)]
     )
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     await receive(source)
     assert changes == [("added", "x"), ("changed", "x")]
     assert source.quarantine["team-a/x"].metadata.labels == {"a": "b"}
@@ -334,7 +334,7 @@ async def test_deletion_is_not_validated_and_clears_the_entry():
     """When an invalid object is deleted, it should pass the event on, and clear the quarantine entry."""
     gone = bad("x", "3").object
     source = degraded(events=[bad("x", "2"), Deleted("team-a/x", "u-x", "3", gone)])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     found = await receive(source)
     assert found[1] == Deleted("team-a/x", "u-x", "3", gone)
     assert changes == [("added", "x"), ("deleted", "x")]
@@ -379,7 +379,7 @@ async def test_deletion_of_another_uid_keeps_the_entry():
 async def test_new_uid_counts_as_a_deletion_of_the_old_object(second, end):
     """When a quarantined key arrives with a new UID, it should report the old object as deleted, not as recovered."""
     source = degraded(events=[bad("x", "1", uid="A"), second])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     await receive(source)
     assert changes == [("added", "x"), ("deleted", "x"), *end]
 
@@ -390,7 +390,7 @@ async def test_object_withheld_by_the_source_is_quarantined():
     (withheld,) = (await below.list(FIRST)).items
     later = evolve(withheld, entry=evolve(withheld.entry, problems=(Problem((), "", "invalid UTF-8"),)))
     source = DegradedListerWatcher(Scripted([withheld], events=[later, later, widget("x", "9")]), checks=[DURATION])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     page = await source.list(FIRST)
     assert page.items[0].entry is source.quarantine["team-a/x"]
     found = await receive(source)
@@ -401,7 +401,7 @@ async def test_object_withheld_by_the_source_is_quarantined():
 async def test_relist_clears_the_entries_of_missing_objects():
     """When a complete list lacks a quarantined object, it should clear that entry as deleted."""
     source = degraded([bad("k"), bad("m")], [bad("m"), widget("n")])
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     await source.list(FIRST)
     await source.list(FIRST)
     assert changes == [("added", "k"), ("added", "m"), ("deleted", "k")]
@@ -512,7 +512,7 @@ async def test_streaming_list_clears_entries_at_its_final_bookmark():
     ]
     source = degraded([bad("k"), bad("m")], events=events)
     await source.list(FIRST)
-    changes = told(source.quarantine)
+    changes = record_transitions(source.quarantine)
     await receive(source, streaming=True)
     assert changes == [("deleted", "k"), ("added", "z")]
 

@@ -70,7 +70,7 @@ def test_valid_object_is_returned_uncopied_without_decode():
 
 
 @pytest.mark.parametrize("answer", [None, 7, ["text"], [None], "text"])
-def test_check_that_answers_nonsense(answer):
+def test_wrong_result_of_a_check_quarantines_the_object(answer):
     """When a check returns something other than problems, it should treat the object as invalid, and name the check."""
     (problem,) = Validator([lambda obj: answer], None)(BAD)[1]
     assert problem.path == ()

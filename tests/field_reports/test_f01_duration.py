@@ -11,7 +11,7 @@ from informer import checks
 from informer.testing.faults import End, Wait
 
 from .commands import Command
-from .world import EV, WIDGETS, L, W, World, to_bytes
+from .world import WIDGETS, World, list_json, to_bytes, watch_line, widget_json
 
 
 def bare(name: str, rv: str, timeout: object) -> dict[str, Any]:
@@ -22,8 +22,8 @@ def bare(name: str, rv: str, timeout: object) -> dict[str, Any]:
 
 async def test_f01_invalid_duration_quarantines_only_its_object(world: World) -> None:
     """When one listed object has a duration without a unit, only it should be quarantined, until it is repaired."""
-    world.on_list(L("100", [bare("a", "91", "10m"), bare("b", "92", "1"), bare("c", "93", None)]))
-    world.on_watch([Wait(60), EV("MODIFIED", W("b", "105", spec={"drainTimeout": "1m"})), End.STALL])
+    world.on_list(list_json("100", [bare("a", "91", "10m"), bare("b", "92", "1"), bare("c", "93", None)]))
+    world.on_watch([Wait(60), watch_line("MODIFIED", widget_json("b", "105", spec={"drainTimeout": "1m"})), End.STALL])
     async with world.follow() as follower:
         assert follower.informer.health.synced
         assert world.now < 1
@@ -60,7 +60,9 @@ async def test_f01_invalid_duration_quarantines_only_its_object(world: World) ->
 
 async def test_f01_fix_command_repairs_the_object(world: World) -> None:
     """When the fix command is applied with a valid value, the object should leave the quarantine."""
-    world.server.create(WIDGETS, W("b", "", spec={"drainTimeout": "1", "tier": "kept"}) | {"metadata": {"name": "b"}})
+    world.server.create(
+        WIDGETS, widget_json("b", "", spec={"drainTimeout": "1", "tier": "kept"}) | {"metadata": {"name": "b"}}
+    )
     async with world.follow() as follower:
         (command,) = follower.quarantine["default/b"].fix_commands()
         fix = Command.read(command)
@@ -77,9 +79,9 @@ BAD = ["", "1", "1d", "1 h", "h", ".s", "1e3s", "\uff11m", 1, True, []]
 
 async def test_f01_duration_check_accepts_what_go_accepts(world: World) -> None:
     """When objects have various durations, exactly those that Go cannot parse should be quarantined."""
-    good = [W(f"good-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(GOOD)]
-    bad = [W(f"bad-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(BAD)]
-    world.on_list(L("9", [*good, *bad]))
+    good = [widget_json(f"good-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(GOOD)]
+    bad = [widget_json(f"bad-{i}", "1", spec={"drainTimeout": value}) for i, value in enumerate(BAD)]
+    world.on_list(list_json("9", [*good, *bad]))
     async with world.follow() as follower:
         assert follower.store == [f"good-{i}" for i in range(len(GOOD))]
         assert follower.bad == {f"team-a/bad-{i}": ["spec.drainTimeout"] for i in range(len(BAD))}

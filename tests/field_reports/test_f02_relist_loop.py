@@ -16,7 +16,7 @@ from informer import Quarantine
 from informer.testing.faults import Wait
 from tests.logs import keeping
 
-from .world import EV, L, W, World
+from .world import World, list_json, watch_line, widget_json
 
 GOOD, BAD, ROUNDS = 2000, 20, 200
 REMIND_EVERY = 600.0  # ten minutes instead of five, for the sake of this test's run time
@@ -34,13 +34,16 @@ def tracing() -> Iterator[None]:
 @pytest.mark.long
 async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> None:
     """When the watch reconnects 200 times while objects are quarantined, it should neither relist nor leak memory."""
-    good = [W(f"good-{i}", "1", spec={"drainTimeout": "24h"}) for i in range(GOOD)]
-    bad = [W(f"bad-{i}", "1", spec={"drainTimeout": "1d", "tier": "x" * 2000}) for i in range(BAD)]
-    world.on_list(L("100", [*good, *bad]))
+    good = [widget_json(f"good-{i}", "1", spec={"drainTimeout": "24h"}) for i in range(GOOD)]
+    bad = [widget_json(f"bad-{i}", "1", spec={"drainTimeout": "1d", "tier": "x" * 2000}) for i in range(BAD)]
+    world.on_list(list_json("100", [*good, *bad]))
     healed = [
         step
         for i in range(5)
-        for step in (Wait(1), EV("MODIFIED", W(f"bad-{i}", str(101 + i), spec={"drainTimeout": "24h"})))
+        for step in (
+            Wait(1),
+            watch_line("MODIFIED", widget_json(f"bad-{i}", str(101 + i), spec={"drainTimeout": "24h"})),
+        )
     ]
     world.on_watch([Wait(30)], times=ROUNDS // 2)
     world.on_watch([*healed, Wait(25)])
@@ -87,7 +90,7 @@ async def test_f02_reconnects_cause_no_relist_or_memory_growth(world: World) -> 
 async def test_f02_huge_invalid_value_is_truncated(world: World) -> None:
     """When an invalid value is huge, it should be truncated in the `Problem` and in the log."""
     huge = "1d" * 50_000
-    world.on_list(L("100", [W("bad", "1", spec={"drainTimeout": huge})]))
+    world.on_list(list_json("100", [widget_json("bad", "1", spec={"drainTimeout": huge})]))
     async with world.follow() as follower:
         (problem,) = follower.entry("bad").problems
         assert len(problem.value) < 200

@@ -9,7 +9,7 @@ import pytest
 from informer import checks
 
 from .commands import Command
-from .world import WIDGETS, L, W, World, to_bytes
+from .world import WIDGETS, World, list_json, to_bytes, widget_json
 
 SPECS: dict[str, dict[str, Any]] = {
     "q1": {"size": ""},
@@ -25,7 +25,7 @@ SPECS: dict[str, dict[str, Any]] = {
 
 async def test_f03_only_objects_with_invalid_quantities_are_quarantined(world: World) -> None:
     """When some objects have invalid quantities, only those should be quarantined, with every invalid field named."""
-    world.on_list(L("9", [W(name, "1", spec=spec) for name, spec in SPECS.items()]))
+    world.on_list(list_json("9", [widget_json(name, "1", spec=spec) for name, spec in SPECS.items()]))
     async with world.follow() as follower:
         assert follower.store == ["q4", "q6"]
         assert follower.bad == {

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from .commands import Command
-from .world import WIDGETS, L, W, World, to_bytes
+from .world import WIDGETS, World, list_json, to_bytes, widget_json
 
 SPECS = [
     '{"groups":[{"name":"g0","tenant":"7"},{"name":"g1","tenant":0}]}',
@@ -27,10 +27,10 @@ SPECS = [
 def body() -> bytes:
     """The list with the numbers exactly as they are written above."""
     items = [
-        to_bytes(W(f"w{i}", "1", spec={"spec": "here"})).replace(b'{"spec":"here"}', spec.encode())
+        to_bytes(widget_json(f"w{i}", "1", spec={"spec": "here"})).replace(b'{"spec":"here"}', spec.encode())
         for i, spec in enumerate(SPECS)
     ]
-    return to_bytes(L("50", ["items"])).replace(b'"items"]', b",".join(items) + b"]")
+    return to_bytes(list_json("50", ["items"])).replace(b'"items"]', b",".join(items) + b"]")
 
 
 async def test_f04_wrong_type_quarantines_only_its_object(world: World) -> None:

@@ -6,20 +6,28 @@ import asyncio
 
 from informer.testing.faults import Wait
 
-from .world import EV, SILENT, L, W, World
+from .world import SILENT, World, list_json, watch_line, widget_json
 
 REMIND_EVERY = 300.0
 
 
 async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world: World) -> None:
     """When a quarantined object is edited repeatedly and then deleted, it should cause one error log and no relist."""
-    world.on_list(L("200", [W("ok", "150", "u1", {"mode": "Auto"}), W("new", "151", "u2", {"mode": "Adaptive"})]))
+    world.on_list(
+        list_json(
+            "200",
+            [widget_json("ok", "150", "u1", {"mode": "Auto"}), widget_json("new", "151", "u2", {"mode": "Adaptive"})],
+        )
+    )
     edits = [
         step
         for version in range(201, 261)
-        for step in (Wait(1), EV("MODIFIED", W("new", str(version), "u2", {"mode": "Adaptive", "tier": f"x{version}"})))
+        for step in (
+            Wait(1),
+            watch_line("MODIFIED", widget_json("new", str(version), "u2", {"mode": "Adaptive", "tier": f"x{version}"})),
+        )
     ]
-    gone = EV("DELETED", W("new", "261", "u2", {"mode": "Adaptive"}))
+    gone = watch_line("DELETED", widget_json("new", "261", "u2", {"mode": "Adaptive"}))
     world.on_watch([*edits, Wait(1), gone, Wait(5)])
     world.on_watch(SILENT, times=None)
     async with world.follow() as follower:
@@ -42,8 +50,10 @@ async def test_f05_edits_of_an_invalid_object_cause_no_request_or_log_line(world
 
 async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> None:
     """When the last event of a watch has an invalid object, the next watch should resume from its version."""
-    world.on_list(L("200", []))
-    world.on_watch([Wait(1), EV("ADDED", W("new", "201", "u2", {"mode": "Adaptive"})), Wait(1)], SILENT)
+    world.on_list(list_json("200", []))
+    world.on_watch(
+        [Wait(1), watch_line("ADDED", widget_json("new", "201", "u2", {"mode": "Adaptive"})), Wait(1)], SILENT
+    )
     async with world.follow() as follower:
         await world.until(30)
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=200", "WATCH rv=201"]
@@ -52,11 +62,11 @@ async def test_f05_watch_resumes_after_an_invalid_last_event(world: World) -> No
 
 async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
     """When a quarantined object keeps changing, it should be logged only once per reminder interval."""
-    world.on_list(L("200", [W("new", "151", "u2", {"mode": "Adaptive"})]))
+    world.on_list(list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"})]))
     edits = [
         step
         for version in range(201, 301)
-        for step in (Wait(10), EV("MODIFIED", W("new", str(version), "u2", {"mode": "Adaptive"})))
+        for step in (Wait(10), watch_line("MODIFIED", widget_json("new", str(version), "u2", {"mode": "Adaptive"})))
     ]
     world.on_watch([*edits, Wait(100)])
     async with world.follow():
@@ -66,9 +76,13 @@ async def test_f05_reminder_is_logged_once_per_interval(world: World) -> None:
 
 async def test_f05_terminating_invalid_object_is_reported_again(world: World) -> None:
     """When a quarantined object starts terminating, it should be logged and passed to handlers again immediately."""
-    world.on_list(L("200", [W("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])]))
+    world.on_list(
+        list_json("200", [widget_json("new", "151", "u2", {"mode": "Adaptive"}, finalizers=["example.test/clean-up"])])
+    )
     ending = {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["example.test/clean-up"]}
-    world.on_watch([Wait(5), EV("MODIFIED", W("new", "201", "u2", {"mode": "Adaptive"}, **ending)), Wait(60)])
+    world.on_watch(
+        [Wait(5), watch_line("MODIFIED", widget_json("new", "201", "u2", {"mode": "Adaptive"}, **ending)), Wait(60)]
+    )
     async with world.follow() as follower:
         assert not follower.entry("new").terminating
         assert not world.log.errors("terminating")

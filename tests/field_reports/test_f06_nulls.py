@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from .world import EV, SILENT, ST, L, W, World
+from .world import SILENT, World, list_json, status_json, watch_line, widget_json
 
 
 @pytest.mark.parametrize("absent", [False, True], ids=["items is null", "no items"])
@@ -35,8 +35,10 @@ async def test_f06_null_items_are_an_empty_list_for_any_kind(world: World) -> No
 
 async def test_f06_non_list_response_does_not_empty_the_cache(world: World) -> None:
     """When a LIST returns a single object, the informer should keep its cache, log a warning and retry."""
-    gone = EV("ERROR", ST(410, "Expired", "too old"))
-    world.on_list(L("7", [W("a", "1")]), W("a", "1"), L("9", [W("a", "1")]))
+    gone = watch_line("ERROR", status_json(410, "Expired", "too old"))
+    world.on_list(
+        list_json("7", [widget_json("a", "1")]), widget_json("a", "1"), list_json("9", [widget_json("a", "1")])
+    )
     world.on_watch([gone], SILENT)
     async with world.follow() as follower:
         await world.until(30)
@@ -50,15 +52,15 @@ async def test_f06_null_is_valid_as_a_field_but_not_as_a_list_item(world: World)
     and an item without a name should be logged.
     """
     specs: dict[str, Any] = {"n1": {"ports": None}, "n2": {"ports": [80, None]}, "n3": {}}
-    items: list[Any] = [W(name, "1", spec=spec) for name, spec in specs.items()]
-    items += [W("n4", "1") | {"spec": None}, W("n5", "1"), None]
+    items: list[Any] = [widget_json(name, "1", spec=spec) for name, spec in specs.items()]
+    items += [widget_json("n4", "1") | {"spec": None}, widget_json("n5", "1"), None]
     del items[4]["spec"]
     items.append({"spec": {"tier": "without metadata"}})
-    unnamed = W("x", "1")
+    unnamed = widget_json("x", "1")
     unnamed["metadata"]["name"] = 42
     items.append(unnamed)
     items.append({"metadata": None})
-    world.on_list(L("7", items))
+    world.on_list(list_json("7", items))
     async with world.follow() as follower:
         assert follower.store == ["n1", "n3", "n4", "n5"]
         assert follower.bad == {"team-a/n2": ["spec.ports[1]"]}

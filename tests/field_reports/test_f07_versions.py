@@ -7,22 +7,22 @@ import pytest
 from informer import QuarantinedError
 from informer.testing.faults import Wait
 
-from .world import EV, SILENT, L, W, World
+from .world import SILENT, World, list_json, watch_line, widget_json
 
 
 async def test_f07_object_that_becomes_invalid_is_not_served_stale(world: World) -> None:
     """When a cached object becomes invalid, reading it should raise QuarantinedError until it is repaired."""
-    world.on_list(L("999998", [W("x", "999990", spec={"tier": "v1"})]))
+    world.on_list(list_json("999998", [widget_json("x", "999990", spec={"tier": "v1"})]))
     world.on_watch(
         [
             Wait(1),
-            EV("MODIFIED", W("x", "999999", spec={"tier": "v2"})),
+            watch_line("MODIFIED", widget_json("x", "999999", spec={"tier": "v2"})),
             Wait(1),
-            EV("MODIFIED", W("x", "1000000", spec={"tier": ["v3"]})),
+            watch_line("MODIFIED", widget_json("x", "1000000", spec={"tier": ["v3"]})),
             Wait(1),
-            EV("MODIFIED", W("x", "1000001", spec={"tier": "v4"})),
+            watch_line("MODIFIED", widget_json("x", "1000001", spec={"tier": "v4"})),
             Wait(1),
-            EV("ADDED", W("y", "abc-7", spec={"tier": "q"})),
+            watch_line("ADDED", widget_json("y", "abc-7", spec={"tier": "q"})),
             Wait(1),
         ],
         SILENT,
@@ -48,12 +48,12 @@ async def test_f07_object_that_becomes_invalid_is_not_served_stale(world: World)
 
 async def test_f07_events_are_applied_without_comparing_versions(world: World) -> None:
     """When resource versions decrease or are not numbers, every event should still be applied in order."""
-    world.on_list(L("1000000", [W("x", "1000000", spec={"tier": "v1"})]))
+    world.on_list(list_json("1000000", [widget_json("x", "1000000", spec={"tier": "v1"})]))
     world.on_watch(
         [
-            EV("MODIFIED", W("x", "999", spec={"tier": "v2"})),
-            EV("MODIFIED", W("x", "9", spec={"tier": "v3"})),
-            EV("MODIFIED", W("x", "00x", spec={"tier": "v4"})),
+            watch_line("MODIFIED", widget_json("x", "999", spec={"tier": "v2"})),
+            watch_line("MODIFIED", widget_json("x", "9", spec={"tier": "v3"})),
+            watch_line("MODIFIED", widget_json("x", "00x", spec={"tier": "v4"})),
             Wait(5),
         ],
         SILENT,

@@ -10,20 +10,37 @@ import pytest
 from informer import InformerFactory, SyncError
 from informer.testing import faults
 
-from .world import CHECKS, EV, GADGETS, SILENT, ST, WIDGETS, L, W, World, decode_widget
+from .world import (
+    CHECKS,
+    GADGETS,
+    SILENT,
+    WIDGETS,
+    World,
+    decode_widget,
+    list_json,
+    status_json,
+    watch_line,
+    widget_json,
+)
 
 MESSAGE = (
     "conversion webhook for example.test/v1alpha1, Kind=Widget failed: Post "
     '"https://hook.sys.svc:443/convert?timeout=30s": no endpoints available for service "hook"'
 )
-REFUSAL = faults.Answer(500, ST(500, "InternalError", MESSAGE, {"causes": [{"message": "conversion webhook failed"}]}))
+REFUSAL = faults.Answer(
+    500, status_json(500, "InternalError", MESSAGE, {"causes": [{"message": "conversion webhook failed"}]})
+)
 
 
 async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(world: World) -> None:
     """When a conversion webhook makes LIST fail, the informer should keep its cache, report the error and back off."""
-    world.on_list(L("300", [W("a", "1")]), *[REFUSAL] * 5, L("340", [W("a", "1"), W("b", "2")]))
-    world.on_watch([EV("ERROR", ST(410, "Expired", "too old"))], SILENT)
-    world.server.create(GADGETS, W("g", ""))
+    world.on_list(
+        list_json("300", [widget_json("a", "1")]),
+        *[REFUSAL] * 5,
+        list_json("340", [widget_json("a", "1"), widget_json("b", "2")]),
+    )
+    world.on_watch([watch_line("ERROR", status_json(410, "Expired", "too old"))], SILENT)
+    world.server.create(GADGETS, widget_json("g", ""))
     async with world.server.api_client() as api, InformerFactory(api) as factory:
         widgets = factory.informer(WIDGETS, decode=decode_widget, checks=CHECKS)
         gadgets = factory.informer(GADGETS)
@@ -47,7 +64,7 @@ async def test_f08_the_cache_outlives_the_outage_and_nothing_is_quarantined(worl
         assert not any("kubectl" in record.getMessage() for record in said)
         assert not world.log.errors()
         # The neighbour does not notice.
-        world.server.create(GADGETS, W("h", ""))
+        world.server.create(GADGETS, widget_json("h", ""))
         await asyncio.sleep(0.01)
         assert sorted(gadget.name for gadget in gadgets.lister.list()) == ["g", "h"]
         assert gadgets.health.state == "live"

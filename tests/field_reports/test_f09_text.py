@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from informer.testing.faults import End, Wait
 
-from .world import EV, SILENT, L, W, World
+from .world import SILENT, World, list_json, watch_line, widget_json
 
 WORDS = "日本語 – ünï"
 BREAKS = "one\u2028two\u0085three\nfour"
@@ -19,17 +19,17 @@ NAMELESS = (
 
 async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: World) -> None:
     """When events have split characters, Unicode line breaks or invalid UTF-8, only the last should be quarantined."""
-    first = EV("ADDED", W("u", "11", "u1", {"tier": WORDS}))
-    second = EV("ADDED", W("v", "12", "u1b", {"tier": BREAKS}))
+    first = watch_line("ADDED", widget_json("u", "11", "u1", {"tier": WORDS}))
+    second = watch_line("ADDED", widget_json("v", "12", "u1b", {"tier": BREAKS}))
     assert "\u2028".encode() in second
     assert "\u0085".encode() in second
-    world.on_list(L("10", []))
+    world.on_list(list_json("10", []))
     world.on_watch(
         [
             *[first[i : i + 1] for i in range(len(first))],
             second,
             BINARY,
-            EV("ADDED", W("good", "14", "u3", {"tier": "q"})),
+            watch_line("ADDED", widget_json("good", "14", "u3", {"tier": "q"})),
             b"\n",
             b"\r\n",
             Wait(5),
@@ -55,9 +55,9 @@ async def test_f09_unicode_is_preserved_and_invalid_utf8_is_quarantined(world: W
 
 async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
     """When each byte of an event arrives separately, its multi-byte characters should be decoded correctly."""
-    line = EV("ADDED", W("u", "11", "u1", {"tier": WORDS}))
+    line = watch_line("ADDED", widget_json("u", "11", "u1", {"tier": WORDS}))
     steps = [step for i in range(len(line)) for step in (line[i : i + 1], Wait(0.01))]
-    world.on_list(L("10", []))
+    world.on_list(list_json("10", []))
     world.on_watch([*steps, End.STALL])
     async with world.follow() as follower:
         await world.until(10)
@@ -67,8 +67,8 @@ async def test_f09_event_sent_byte_by_byte_is_decoded(world: World) -> None:
 
 async def test_f09_undecodable_name_is_reported_as_unidentifiable(world: World) -> None:
     """When an object's name is invalid UTF-8, it should be logged as unidentifiable, and the watch should continue."""
-    world.on_list(L("10", []))
-    world.on_watch([NAMELESS, EV("ADDED", W("good", "16"))], SILENT)
+    world.on_list(list_json("10", []))
+    world.on_watch([NAMELESS, watch_line("ADDED", widget_json("good", "16"))], SILENT)
     async with world.follow() as follower:
         await world.until(5)
         assert follower.store == ["good"]
@@ -85,7 +85,7 @@ async def test_f09_invalid_utf8_in_a_list_quarantines_only_its_item(world: World
         b'{"kind":"WidgetList","apiVersion":"example.test/v1","metadata":{"resourceVersion":"9"},"items":['
         + item
         + b","
-        + EV("X", W("good", "1")).removeprefix(b'{"type":"X","object":').removesuffix(b"}\n")
+        + watch_line("X", widget_json("good", "1")).removeprefix(b'{"type":"X","object":').removesuffix(b"}\n")
         + b"]}"
     )
     world.on_list(body)
@@ -96,7 +96,7 @@ async def test_f09_invalid_utf8_in_a_list_quarantines_only_its_item(world: World
 
 async def test_f09_invalid_utf8_is_quarantined_without_a_decoder(world: World) -> None:
     """When the informer has no decoder, an object with invalid UTF-8 should still be quarantined."""
-    world.on_list(L("10", []))
+    world.on_list(list_json("10", []))
     world.on_watch([BINARY, End.STALL])
     async with world.follow(decode=None) as follower:
         await world.until(1)

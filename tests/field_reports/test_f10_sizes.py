@@ -9,14 +9,14 @@ from informer import ApiListerWatcher
 from informer.client.http.body import Lines
 from informer.testing.faults import End, Exchange, Proceed, Wait
 
-from .world import EV, SILENT, L, W, World
+from .world import SILENT, World, list_json, watch_line, widget_json
 
 KIB, MIB = 1 << 10, 1 << 20
 SIZES = [60 * KIB, 64 * KIB + 1, 130 * KIB, 3 * MIB // 2, 3 * MIB]
 
 
 def blob(name: str, version: str, size: int, **spec: object) -> bytes:
-    return EV("ADDED", W(name, version, spec=dict(spec), annotations={"blob": "x" * size}))
+    return watch_line("ADDED", widget_json(name, version, spec=dict(spec), annotations={"blob": "x" * size}))
 
 
 def pieces(line: bytes, size: int = 16 * KIB) -> list[bytes]:
@@ -27,7 +27,7 @@ async def test_f10_events_of_several_megabytes_are_read(world: World) -> None:
     """When events are up to 3 MiB long, they should be processed normally, and log records should stay small."""
     lines = [blob(f"w{i}", str(11 + i), size) for i, size in enumerate(SIZES)]
     lines.append(blob("bad", "16", 2 * MIB, drainTimeout="1"))
-    world.on_list(L("10", []))
+    world.on_list(list_json("10", []))
     world.on_watch([*[piece for line in lines for piece in pieces(line)], End.STALL])
     async with world.follow() as follower:
         await world.until(10)
@@ -53,7 +53,9 @@ async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> N
             sent += len(chunk)
         raise AssertionError("the client has read 200 MiB of one line")
 
-    world.on_list(L("10", [W("a", "1")]), L("50", [W("a", "1"), W("b", "2")]))
+    world.on_list(
+        list_json("10", [widget_json("a", "1")]), list_json("50", [widget_json("a", "1"), widget_json("b", "2")])
+    )
     world.on_watch(endless, SILENT)
     tracemalloc.start()
     try:
@@ -78,7 +80,7 @@ async def test_f10_a_line_without_end_is_dropped_at_the_limit(world: World) -> N
 
 async def test_f10_oversized_events_relist_with_backoff(world: World) -> None:
     """When every watch sends an event above `max_object_bytes`, the relists should back off."""
-    world.on_list(L("10", []), times=None)
+    world.on_list(list_json("10", []), times=None)
     world.on_watch(pieces(blob("w", "11", 2 * MIB)), times=None)
     async with world.follow(max_object_bytes=1 * MIB):
         await world.until(300)
@@ -116,7 +118,7 @@ async def test_f10_reading_is_linear() -> None:
 async def test_f10_slowly_arriving_event_causes_no_relist(world: World) -> None:
     """When an event arrives in pieces 20 seconds apart, it should be applied without a relist."""
     line = blob("w", "11", 64 * KIB)
-    world.on_list(L("10", []))
+    world.on_list(list_json("10", []))
     world.on_watch([step for piece in pieces(line) for step in (piece, Wait(20))], SILENT)
     async with world.follow() as follower:
         await world.until(110)

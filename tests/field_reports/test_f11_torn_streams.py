@@ -11,18 +11,18 @@ from informer import ApiError, ApiListerWatcher, WatchOptions
 from informer.testing import faults
 from informer.testing.faults import End, Fault, Script
 
-from .world import EV, SILENT, ST, WIDGETS, L, W, World, to_bytes
+from .world import SILENT, WIDGETS, World, list_json, status_json, to_bytes, watch_line, widget_json
 
 TORN = b'{"type":"MODIFIED","object":{"metadata":{"name":"a"'
-ARRIVAL = EV("ADDED", W("a", "21"))
+ARRIVAL = watch_line("ADDED", widget_json("a", "21"))
 
 
 def pretty(body: object) -> bytes:
     return json.dumps(body, indent=2).encode()
 
 
-FORBIDDEN = faults.Answer(403, ST(403, "Forbidden", "no"), pretty=True)
-BUSY = pretty(ST(429, "TooManyRequests", "slow down", {"retryAfterSeconds": 5}))
+FORBIDDEN = faults.Answer(403, status_json(403, "Forbidden", "no"), pretty=True)
+BUSY = pretty(status_json(429, "TooManyRequests", "slow down", {"retryAfterSeconds": 5}))
 COMPACT = to_bytes(json.loads(BUSY))
 LINES = [line + b"\n" for line in BUSY.split(b"\n")]
 
@@ -48,7 +48,7 @@ async def test_f11_error_response_of_any_format_is_one_failure(
     world: World, answer: Fault, error: str, pause: float
 ) -> None:
     """When a watch gets a Status or an HTML page instead of events, it should count as one failure and back off."""
-    world.on_list(L("20", [W("x", "1")]))
+    world.on_list(list_json("20", [widget_json("x", "1")]))
     world.on_watch(answer, SILENT)
     async with world.follow() as follower:
         await world.server.wait_until(lambda: len(world.times("watch")) == 2)
@@ -88,7 +88,7 @@ async def test_f11_the_error_has_code_and_reason(world: World, answer: Fault, st
 @pytest.mark.parametrize("end", [End.RESET, End.CLOSE, End.DROP], ids=["(c) reset", "(d) close", "drop"])
 async def test_f11_truncated_last_line_is_ignored(world: World, end: End) -> None:
     """When a watch ends within a line, the next watch should resume from the last complete event."""
-    world.on_list(L("20", []))
+    world.on_list(list_json("20", []))
     world.on_watch([ARRIVAL, faults.Wait(2), TORN, faults.Wait(1), end], SILENT)
     async with world.follow() as follower:
         await world.server.wait_until(lambda: len(world.times("watch")) == 2)

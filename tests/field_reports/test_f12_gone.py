@@ -8,14 +8,17 @@ import pytest
 
 from informer.testing import faults
 
-from .world import EV, SILENT, ST, L, W, World
+from .world import SILENT, World, list_json, status_json, watch_line, widget_json
 
-GONE = EV("ERROR", ST(410, "Gone", "too old resource version: 500 (9000)"))
+GONE = watch_line("ERROR", status_json(410, "Gone", "too old resource version: 500 (9000)"))
 
 
 async def test_f12_gone_event_causes_one_immediate_relist(world: World) -> None:
     """When a watch gets an ERROR event with 410, the informer should relist once, immediately."""
-    world.on_list(L("500", [W("a", "400", spec={"tier": "old"})]), L("9001", [W("a", "8000"), W("b", "8001")]))
+    world.on_list(
+        list_json("500", [widget_json("a", "400", spec={"tier": "old"})]),
+        list_json("9001", [widget_json("a", "8000"), widget_json("b", "8001")]),
+    )
     world.on_watch([GONE], SILENT)
     async with world.follow() as follower:
         await world.until(30)
@@ -30,8 +33,12 @@ async def test_f12_gone_event_causes_one_immediate_relist(world: World) -> None:
 
 async def test_f12_expired_list_is_retried_without_a_version(world: World) -> None:
     """When the relist itself gets 410, it should be retried with backoff and without a resourceVersion."""
-    expired = faults.Answer(410, ST(410, "Expired", "too old"))
-    world.on_list(L("500", [W("a", "400")]), *[expired] * 3, L("9001", [W("a", "8000"), W("b", "8001")]))
+    expired = faults.Answer(410, status_json(410, "Expired", "too old"))
+    world.on_list(
+        list_json("500", [widget_json("a", "400")]),
+        *[expired] * 3,
+        list_json("9001", [widget_json("a", "8000"), widget_json("b", "8001")]),
+    )
     world.on_watch([GONE], SILENT)
     async with world.follow() as follower:
         await world.until(60)
@@ -46,8 +53,8 @@ async def test_f12_expired_list_is_retried_without_a_version(world: World) -> No
 @pytest.mark.parametrize("shape", ["event", "status"])
 async def test_f12_repeated_410_relists_with_backoff(world: World, shape: str) -> None:
     """When every watch gets 410, the relists should back off."""
-    world.on_list(L("500", [W("a", "400")]), times=None)
-    refusal = [GONE] if shape == "event" else faults.Answer(410, ST(410, "Expired", "too old"))
+    world.on_list(list_json("500", [widget_json("a", "400")]), times=None)
+    refusal = [GONE] if shape == "event" else faults.Answer(410, status_json(410, "Expired", "too old"))
     world.on_watch(refusal, times=None)
     async with world.follow() as follower:
         await world.until(60)

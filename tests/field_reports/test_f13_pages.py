@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from informer.testing import faults
 
-from .world import EV, SILENT, ST, L, W, World
+from .world import SILENT, World, list_json, status_json, watch_line, widget_json
 
 EXPIRED = faults.Answer(
     410,
-    ST(410, "Expired", "The provided continue parameter is too old", metadata={"continue": "t2-inconsistent"}),
+    status_json(410, "Expired", "The provided continue parameter is too old", metadata={"continue": "t2-inconsistent"}),
 )
-FIRST = L("700", [W("a", "1"), W("b", "2")], "t1")
-SECOND = L("700", [W("c", "3"), W("d", "4", spec={"drainTimeout": "1"})], "t2")
+FIRST = list_json("700", [widget_json("a", "1"), widget_json("b", "2")], "t1")
+SECOND = list_json("700", [widget_json("c", "3"), widget_json("d", "4", spec={"drainTimeout": "1"})], "t2")
 
 
 async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
     """When a continue token expires, the list should restart instead of using the token that the 410 offers."""
     fresh = [
-        L("760", [W("a", "1"), W("c", "3")], "t3"),
-        L("760", [W("d", "750", spec={"drainTimeout": "1m"}), W("e", "751")]),
+        list_json("760", [widget_json("a", "1"), widget_json("c", "3")], "t3"),
+        list_json("760", [widget_json("d", "750", spec={"drainTimeout": "1m"}), widget_json("e", "751")]),
     ]
     world.on_list(FIRST, SECOND, EXPIRED, *fresh)
     world.on_watch(SILENT)
@@ -38,8 +38,13 @@ async def test_f13_pages_of_two_snapshots_are_never_mixed(world: World) -> None:
 
 async def test_f13_partial_list_never_reaches_the_cache(world: World) -> None:
     """When a relist is waiting for its second page, the cache should be unchanged."""
-    world.on_list(L("600", [W("a", "1"), W("b", "2")]), FIRST, faults.Delay(30), L("760", [W("a", "1")]))
-    world.on_watch([EV("ERROR", ST(410, "Expired", "too old"))], SILENT)
+    world.on_list(
+        list_json("600", [widget_json("a", "1"), widget_json("b", "2")]),
+        FIRST,
+        faults.Delay(30),
+        list_json("760", [widget_json("a", "1")]),
+    )
+    world.on_watch([watch_line("ERROR", status_json(410, "Expired", "too old"))], SILENT)
     async with world.follow() as follower:
         await world.until(20)  # the second page is on its way
         assert follower.store == ["a", "b"]
@@ -48,7 +53,7 @@ async def test_f13_partial_list_never_reaches_the_cache(world: World) -> None:
 
 async def test_f13_second_expiry_falls_back_to_an_unpaginated_list(world: World) -> None:
     """When a continue token expires twice, the informer should list without pagination."""
-    whole = L("780", [W("a", "1"), W("e", "751")])
+    whole = list_json("780", [widget_json("a", "1"), widget_json("e", "751")])
     world.on_list(FIRST, SECOND, EXPIRED, FIRST, SECOND, EXPIRED, whole)
     world.on_watch(SILENT)
     async with world.follow() as follower:

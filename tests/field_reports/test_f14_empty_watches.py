@@ -6,12 +6,12 @@ import itertools
 
 from informer.testing.faults import Wait
 
-from .world import WIDGETS, L, W, World
+from .world import WIDGETS, World, list_json, widget_json
 
 
 async def test_f14_short_empty_watches_slow_down_and_lead_to_a_list(world: World) -> None:
     """When watches keep ending immediately without events, the informer should back off, and relist after three."""
-    world.on_list(L("40", [W("a", "1")]), times=None)
+    world.on_list(list_json("40", [widget_json("a", "1")]), times=None)
     world.on_watch([Wait(0.05)], times=None)
     async with world.follow() as follower:
         await world.until(30)
@@ -32,7 +32,7 @@ async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
     """When empty watches last five minutes on a server that ignores `timeoutSeconds`, the informer should warn once,
     recover and never relist.
     """
-    world.on_list(L("40", [W("a", "1")]))
+    world.on_list(list_json("40", [widget_json("a", "1")]))
     world.on_watch([Wait(300)], times=None)
     async with world.follow() as follower:
         for seconds in range(1000, 3000, 100):
@@ -48,7 +48,7 @@ async def test_f14_long_empty_watch_causes_no_relist(world: World) -> None:
 async def test_f14_missing_bookmarks_cause_a_probe_instead_of_a_relist(world: World) -> None:
     """When bookmarks stop, the informer should check for an etcd restore with `limit=1`, and resume its watch."""
     world.server.watch_rules.bookmark_period = 60
-    world.server.create(WIDGETS, W("a", ""))
+    world.server.create(WIDGETS, widget_json("a", ""))
     version = world.server.resource_version
     async with world.follow() as follower:
         await world.until(120)

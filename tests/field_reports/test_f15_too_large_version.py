@@ -7,7 +7,7 @@ import pytest
 from informer.testing import faults, match
 from informer.testing.faults import End, Script
 
-from .world import SILENT, ST, WIDGETS, L, W, World
+from .world import SILENT, WIDGETS, World, list_json, status_json, widget_json
 
 OLD = "363787743"
 TEXT = f"Timeout: Too large resource version: {OLD}, current: 363780000"
@@ -15,7 +15,7 @@ TEXT = f"Timeout: Too large resource version: {OLD}, current: 363780000"
 
 def too_large(cause: dict[str, str]) -> faults.Answer:
     details = {"causes": [cause], "retryAfterSeconds": 1}
-    return faults.Answer(504, ST(504, "Timeout", TEXT, details), headers={"Retry-After": "1"})
+    return faults.Answer(504, status_json(504, "Timeout", TEXT, details), headers={"Retry-After": "1"})
 
 
 @pytest.mark.parametrize(
@@ -28,11 +28,11 @@ def too_large(cause: dict[str, str]) -> faults.Answer:
 )
 async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[str, str]) -> None:
     """When the server rejects the resourceVersion as too large, the informer should relist and accept a lower one."""
-    world.on_list(L(OLD, [W("a", "1"), W("b", "2")]))
+    world.on_list(list_json(OLD, [widget_json("a", "1"), widget_json("b", "2")]))
     world.on_watch(Script(End.RESET))
     old = match(resource=WIDGETS, when=lambda request: request.query.get("resourceVersion") == OLD)
     world.server.faults.add(old, too_large(cause), times=None)
-    world.on_list(L("363780100", [W("a", "1")]))
+    world.on_list(list_json("363780100", [widget_json("a", "1")]))
     world.on_watch(SILENT)
     async with world.follow() as follower:
         await world.until(60)
@@ -50,13 +50,13 @@ async def test_f15_too_large_version_causes_a_relist(world: World, cause: dict[s
     "answer",
     [
         faults.Answer(504, "<html><body>504 Gateway Time-out</body></html>", content_type="text/html"),
-        faults.Answer(504, ST(504, "Timeout", "request did not complete within the allotted timeout")),
+        faults.Answer(504, status_json(504, "Timeout", "request did not complete within the allotted timeout")),
     ],
     ids=["a proxy's page", "reason Timeout alone"],
 )
 async def test_f15_plain_504_keeps_the_version(world: World, answer: faults.Answer) -> None:
     """When a watch gets a 504 for another cause, it should be retried from the same version with backoff."""
-    world.on_list(L(OLD, [W("a", "1")]))
+    world.on_list(list_json(OLD, [widget_json("a", "1")]))
     world.on_watch(*[answer] * 4, SILENT)
     async with world.follow() as follower:
         await world.until(60)

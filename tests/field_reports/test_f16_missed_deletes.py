@@ -10,7 +10,7 @@ import pytest
 
 from informer import InformerOptions, Removed
 
-from .world import EV, SILENT, ST, WIDGETS, Follower, L, W, World
+from .world import SILENT, WIDGETS, Follower, World, list_json, status_json, watch_line, widget_json
 
 REMIND_EVERY = 300.0
 
@@ -18,9 +18,19 @@ REMIND_EVERY = 300.0
 async def test_f16_relist_detects_missed_deletions(world: World) -> None:
     """When objects are missing from a relist, they should be removed from the cache, its indexes and the quarantine."""
     bad = {"drainTimeout": "1"}
-    world.on_list(L("10", [W("a", "1"), W("b", "2", spec={"tier": "t"}), W("k", "3", spec=bad), W("m", "4", spec=bad)]))
-    world.on_list(L("30", [W("a", "1"), W("m", "4", spec=bad), W("n", "20")]))
-    world.on_watch([EV("ERROR", ST(410, "Expired", "too old"))])
+    world.on_list(
+        list_json(
+            "10",
+            [
+                widget_json("a", "1"),
+                widget_json("b", "2", spec={"tier": "t"}),
+                widget_json("k", "3", spec=bad),
+                widget_json("m", "4", spec=bad),
+            ],
+        )
+    )
+    world.on_list(list_json("30", [widget_json("a", "1"), widget_json("m", "4", spec=bad), widget_json("n", "20")]))
+    world.on_watch([watch_line("ERROR", status_json(410, "Expired", "too old"))])
     world.on_watch(SILENT, times=None)
     seen: list[tuple[list[str], list[str]]] = []
 
@@ -55,12 +65,12 @@ async def test_f16_periodic_relist_detects_a_lost_deletion(world: World) -> None
     """When a DELETED event is lost, the next periodic relist should report that deletion and nothing else."""
     server = world.server
     for name in "abc":
-        server.create(WIDGETS, W(name, ""))
+        server.create(WIDGETS, widget_json(name, ""))
     async with world.follow(options=InformerOptions(relist_period=3600.0)) as follower:
         await world.until(60)
         with server.drop_events():
             server.delete(WIDGETS, "b", namespace="team-a")
-        server.create(WIDGETS, W("d", ""))
+        server.create(WIDGETS, widget_json("d", ""))
         await world.until(3200)
         assert follower.store == ["a", "b", "c", "d"]
         await world.until(4000)

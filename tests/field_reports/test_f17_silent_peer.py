@@ -14,21 +14,21 @@ from informer import ApiListerWatcher, DegradedListerWatcher, InformerOptions, S
 from informer.testing import faults, match
 from informer.testing.faults import End, Script
 
-from .world import CHECKS, WIDGETS, L, W, World, decode_widget, to_bytes
+from .world import CHECKS, WIDGETS, World, decode_widget, list_json, to_bytes, widget_json
 
-HALF = to_bytes(L("50", [W("a", "1"), W("b", "2")]))[:150]
+HALF = to_bytes(list_json("50", [widget_json("a", "1"), widget_json("b", "2")]))[:150]
 
 
 async def test_f17_a_silent_watch_is_replaced(world: World) -> None:
     """When a watch goes silent, it should be replaced after about 75 seconds, without a relist or a warning."""
     server = world.server
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     server.faults.add(match("watch", WIDGETS), faults.Cut(after_lines=1, then=End.STALL))
     async with world.follow() as follower:
-        server.create(WIDGETS, W("b", ""))
+        server.create(WIDGETS, widget_json("b", ""))
         await world.until(1)
         assert follower.store == ["a", "b"]
-        server.create(WIDGETS, W("c", ""))
+        server.create(WIDGETS, widget_json("c", ""))
         opened = world.times("watch")[0]
 
         await world.until(opened + 73)
@@ -63,10 +63,10 @@ async def test_f17_a_short_watch_timeout_detects_silence_sooner(world: World) ->
     """When `watch_timeout` is 20 seconds and a watch goes silent, the cache should catch up within 75 seconds."""
     server = world.server
     server.watch_rules.bookmark_period = None
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     server.faults.add(match("watch", WIDGETS), faults.Script(End.STALL))
     async with world.follow(options=InformerOptions(watch_timeout=20.0)) as follower:
-        server.create(WIDGETS, W("b", ""))
+        server.create(WIDGETS, widget_json("b", ""))
         await world.until(75)  # twice the option, and 30 s
         assert follower.store == ["a", "b"]
 
@@ -86,7 +86,7 @@ async def test_f17_watch_timeouts_are_randomized(world: World) -> None:
 @pytest.mark.parametrize(("verb", "limit"), [("list", 120.0), ("watch", 120.0)])
 async def test_f17_b_request_without_a_response_times_out(world: World, verb: str, limit: float) -> None:
     """When a LIST or WATCH gets no response, it should fail after 120 seconds and be retried."""
-    world.server.create(WIDGETS, W("a", ""))
+    world.server.create(WIDGETS, widget_json("a", ""))
     world.server.faults.add(match(verb, WIDGETS), faults.NoAnswer())
     async with world.follow(sync=False) as follower:
         await world.until(limit - 1)
@@ -128,7 +128,7 @@ async def test_f17_b_connection_attempt_times_out(world: World) -> None:
 
 async def test_f17_c_stalled_list_body_times_out(world: World) -> None:
     """When a LIST body stalls, the informer should keep its cache, and retry after 120 seconds."""
-    world.server.create(WIDGETS, W("a", ""))
+    world.server.create(WIDGETS, widget_json("a", ""))
     world.on_list(faults.Pass(), Script(HALF, End.STALL))
     async with world.follow() as follower:
         await world.until(5)
@@ -136,7 +136,7 @@ async def test_f17_c_stalled_list_body_times_out(world: World) -> None:
         await world.until(120)
         assert not relist.done()
         assert follower.store == ["a"]
-        world.server.create(WIDGETS, W("b", ""))
+        world.server.create(WIDGETS, widget_json("b", ""))
         await world.until(125.5)  # 120 s for a page
         assert follower.informer.health.state == "failing"
         await relist

@@ -6,7 +6,7 @@ import logging
 
 from informer.testing.faults import End, Wait
 
-from .world import EV, SILENT, L, W, World
+from .world import SILENT, World, list_json, watch_line, widget_json
 
 HOLLOW = {
     "kind": "Widget",
@@ -19,8 +19,8 @@ HOLLOW = {
 
 async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -> None:
     """When a bookmark has an invalid spec, it should only advance the resourceVersion, and not be quarantined."""
-    world.on_list(L("100", [W("a", "1")]))
-    world.on_watch([EV("BOOKMARK", HOLLOW), Wait(1), End.RESET], SILENT)
+    world.on_list(list_json("100", [widget_json("a", "1")]))
+    world.on_watch([watch_line("BOOKMARK", HOLLOW), Wait(1), End.RESET], SILENT)
     async with world.follow() as follower:
         await world.until(10)
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=100", "WATCH rv=12746"]
@@ -34,8 +34,8 @@ async def test_f18_a_bookmark_moves_the_version_and_nothing_else(world: World) -
 async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: World) -> None:
     """When a bookmark has no resourceVersion, it should be ignored with a warning."""
     hollow = [{"kind": "Widget", "metadata": meta} for meta in ({}, {"resourceVersion": ""}, {"resourceVersion": None})]
-    world.on_list(L("100", [W("a", "1")]))
-    world.on_watch([*[EV("BOOKMARK", one) for one in [*hollow, {"kind": "Widget"}]], Wait(5)], SILENT)
+    world.on_list(list_json("100", [widget_json("a", "1")]))
+    world.on_watch([*[watch_line("BOOKMARK", one) for one in [*hollow, {"kind": "Widget"}]], Wait(5)], SILENT)
     async with world.follow() as follower:
         await world.until(4)
         assert len(world.log.at(logging.WARNING, "bookmark")) == 4
@@ -47,8 +47,8 @@ async def test_f18_a_bookmark_without_version_is_ignored_with_a_warning(world: W
 
 async def test_f18_unknown_event_type_is_logged_and_ignored(world: World) -> None:
     """When an event has an unknown type, it should be logged, and change neither the cache nor the resourceVersion."""
-    world.on_list(L("100", [W("a", "1")]))
-    world.on_watch([EV("SYNC", W("b", "999")), Wait(5)], SILENT)
+    world.on_list(list_json("100", [widget_json("a", "1")]))
+    world.on_watch([watch_line("SYNC", widget_json("b", "999")), Wait(5)], SILENT)
     async with world.follow() as follower:
         await world.until(4)
         (record,) = world.log.at(logging.WARNING)

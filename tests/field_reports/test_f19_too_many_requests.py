@@ -7,18 +7,20 @@ import logging
 
 from informer.testing import faults
 
-from .world import EV, GADGETS, SILENT, ST, WIDGETS, L, W, World
+from .world import GADGETS, SILENT, WIDGETS, World, list_json, status_json, watch_line, widget_json
 
 PLAIN = faults.Answer(
     429, "Too many requests, please try again later.", content_type="text/plain", headers={"Retry-After": "7"}
 )
-BODY_ONLY = faults.Answer(429, ST(429, "TooManyRequests", "storage is (re)initializing", {"retryAfterSeconds": 1}))
-WATCH_BUSY = faults.Answer(429, ST(429, "TooManyRequests", "busy"), headers={"Retry-After": "1"})
+BODY_ONLY = faults.Answer(
+    429, status_json(429, "TooManyRequests", "storage is (re)initializing", {"retryAfterSeconds": 1})
+)
+WATCH_BUSY = faults.Answer(429, status_json(429, "TooManyRequests", "busy"), headers={"Retry-After": "1"})
 
 
 async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) -> None:
     """When requests get 429, the informer should wait at least for Retry-After, and resume without a relist."""
-    world.on_list(PLAIN, BODY_ONLY, L("50", [W("a", "1")]))
+    world.on_list(PLAIN, BODY_ONLY, list_json("50", [widget_json("a", "1")]))
     world.on_watch(*[WATCH_BUSY] * 5, SILENT)
     async with world.follow(sync=False) as follower:
         for number in (2, 3):
@@ -42,9 +44,9 @@ async def test_f19_retry_after_is_a_floor_and_the_version_is_kept(world: World) 
 
 async def test_f19_429_as_an_event_keeps_the_version_too(world: World) -> None:
     """When a 429 arrives as an ERROR event, the informer should wait as requested, and resume without a relist."""
-    world.on_list(L("50", [W("a", "1")]))
-    busy = EV("ERROR", ST(429, "TooManyRequests", "busy", {"retryAfterSeconds": 3}))
-    world.on_watch([busy], [EV("ADDED", W("b", "51")), busy], SILENT)
+    world.on_list(list_json("50", [widget_json("a", "1")]))
+    busy = watch_line("ERROR", status_json(429, "TooManyRequests", "busy", {"retryAfterSeconds": 3}))
+    world.on_watch([busy], [watch_line("ADDED", widget_json("b", "51")), busy], SILENT)
     async with world.follow() as follower:
         await world.until(30)
         assert world.asked() == ["LIST rv= limit=500", "WATCH rv=50", "WATCH rv=50", "WATCH rv=51"]
@@ -70,7 +72,7 @@ async def test_f19_retries_of_two_informers_are_jittered(world: World) -> None:
 async def test_f19_huge_retry_after_is_capped_and_logged(world: World) -> None:
     """When Retry-After is a whole day, the informer should log it and retry after five minutes."""
     day = faults.Answer(429, "later", content_type="text/plain", headers={"Retry-After": "86400"})
-    world.on_list(day, L("50", [W("a", "1")]))
+    world.on_list(day, list_json("50", [widget_json("a", "1")]))
     async with world.follow(sync=False) as follower:
         await world.until(299)
         assert len(world.times("list")) == 1

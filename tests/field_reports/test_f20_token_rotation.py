@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from attrs import define
 
-from .world import WIDGETS, W, World
+from .world import WIDGETS, World, widget_json
 
 T1, T2, T3 = "first-token-5fb1", "second-token-77c0", "third-token-9d2e"
 
@@ -75,12 +75,12 @@ async def test_f20_next_watch_uses_the_rotated_token(
     caplog.set_level(logging.DEBUG)
     server = world.server
     server.tokens = {T1}
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     async with world.follow(api=client(world, file), on_unauthorized=file.expire) as follower:
         await world.until(age)
         file.swap(T2)
         server.tokens = {T2}
-        last = server.create(WIDGETS, W("b", ""))["metadata"]["resourceVersion"]
+        last = server.create(WIDGETS, widget_json("b", ""))["metadata"]["resourceVersion"]
         await asyncio.sleep(1)
         assert follower.store == ["a", "b"]  # the open watch was not asked again
         server.end_watches()
@@ -89,7 +89,7 @@ async def test_f20_next_watch_uses_the_rotated_token(
         assert len(refused) == (1 if age < 60 else 0)
         assert server.watches()[-1].status == 200
         assert world.asked()[2:] == [f"WATCH rv={last}"] * (2 if age < 60 else 1)
-        server.create(WIDGETS, W("c", ""))
+        server.create(WIDGETS, widget_json("c", ""))
         await asyncio.sleep(1)
         assert follower.calls == ["add a", "add b", "add c"]
         assert follower.informer.health.state == "live"
@@ -104,7 +104,7 @@ async def test_f20_persistent_401_backs_off_and_keeps_the_cache(
     caplog.set_level(logging.DEBUG)
     server = world.server
     server.tokens = {T1}
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     async with world.follow(api=client(world, file), on_unauthorized=file.expire) as follower:
         server.tokens = {T3}
         server.end_watches()

@@ -15,15 +15,26 @@ from informer import InformerFactory, SyncError
 from informer.testing import faults, match
 from informer.testing.faults import End, Exchange, Proceed
 
-from .world import CHECKS, EV, ST, WIDGETS, Follower, L, W, World, decode_widget, to_bytes
+from .world import (
+    CHECKS,
+    WIDGETS,
+    Follower,
+    World,
+    decode_widget,
+    list_json,
+    status_json,
+    to_bytes,
+    watch_line,
+    widget_json,
+)
 
 ROUNDS = 50
-NO_SUCH_KIND = faults.Answer(404, ST(404, "NotFound", "the server could not find the requested resource"))
+NO_SUCH_KIND = faults.Answer(404, status_json(404, "NotFound", "the server could not find the requested resource"))
 
 
 async def test_f21_a_sync_error_names_the_missing_permission(world: World) -> None:
     """When LIST is forbidden, `wait_for_sync` should fail early with the 403, and succeed once it is allowed."""
-    world.server.create(WIDGETS, W("a", ""))
+    world.server.create(WIDGETS, widget_json("a", ""))
     world.server.forbid(WIDGETS, "list")
     async with world.server.api_client() as api, InformerFactory(api) as factory:
         informer = factory.informer(WIDGETS, decode=decode_widget, checks=CHECKS)
@@ -58,16 +69,18 @@ class Kind:
         if not self.exists:
             await NO_SUCH_KIND(exchange, proceed)
         elif exchange.request.verb == "list":
-            await exchange.answer(200, to_bytes(L("5", [self.obj("a"), self.obj("b")])))
+            await exchange.answer(200, to_bytes(list_json("5", [self.obj("a"), self.obj("b")])))
         else:
             await exchange.start()
             await self._gone.wait()
             if self.farewell:
-                await exchange.write(EV("DELETED", self.obj("a", "6")) + EV("DELETED", self.obj("b", "7")))
+                await exchange.write(
+                    watch_line("DELETED", self.obj("a", "6")) + watch_line("DELETED", self.obj("b", "7"))
+                )
             await exchange.finish(End.CLOSE)
 
     def obj(self, name: str, version: str = "4") -> dict[str, Any]:
-        return W(name, version, f"u-{name}-{self.life}")
+        return widget_json(name, version, f"u-{name}-{self.life}")
 
     def leave(self, *, farewell: bool) -> None:
         self.exists, self.farewell = False, farewell

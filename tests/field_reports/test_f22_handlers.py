@@ -21,7 +21,7 @@ from informer.testing.faults import End, Wait
 from informer.testing.virtual import VirtualTimeLoop, run
 from tests.logs import keeping
 
-from .world import EV, SILENT, WIDGETS, Follower, L, W, World, decode_widget
+from .world import SILENT, WIDGETS, Follower, World, decode_widget, list_json, watch_line, widget_json
 
 KEYS, EVENTS = 100, 10_000
 
@@ -67,8 +67,8 @@ async def test_f22_failing_or_blocked_handlers_do_not_affect_others(world: World
     asyncio_loop = asyncio.get_running_loop()
     assert isinstance(asyncio_loop, VirtualTimeLoop)
     asyncio_loop.wait_for_threads = False  # a blocked thread must not stop the clock
-    lines = [EV("MODIFIED", W(f"w{i % KEYS}", str(1001 + i))) for i in range(EVENTS)]
-    world.on_list(L("1000", [W(f"w{i}", "1") for i in range(KEYS)]))
+    lines = [watch_line("MODIFIED", widget_json(f"w{i % KEYS}", str(1001 + i))) for i in range(EVENTS)]
+    world.on_list(list_json("1000", [widget_json(f"w{i}", "1") for i in range(KEYS)]))
     world.on_watch([*[b"".join(lines[i : i + 500]) for i in range(0, EVENTS, 500)], Wait(60)])
     world.on_watch(SILENT, times=None)
     raising, raising_async, fine, fine_async, slow, blocked = (
@@ -166,7 +166,7 @@ async def test_f22_shutdown_cancels_a_handler_without_a_warning(world: World) ->
             ended.append("cancelled")
             raise
 
-    world.on_list(L("1", [W("a", "1"), W("b", "1")]))
+    world.on_list(list_json("1", [widget_json("a", "1"), widget_json("b", "1")]))
     world.on_watch(SILENT)
     async with world.follow(before=lambda follower: follower.informer.add_handler(on_add=sleeps)):
         await world.until(10)
@@ -206,8 +206,8 @@ def test_f22_exit_exceptions_propagate_from_a_handler(
 
 async def test_f22_no_handler_can_change_what_others_see(world: World) -> None:
     """When a handler tries to modify an object, the cache and other handlers should still see the original."""
-    world.on_list(L("1", [W("a", "1", spec={"tier": "true"})]))
-    world.on_watch([Wait(1), EV("MODIFIED", W("a", "2", spec={"tier": "true"})), End.STALL])
+    world.on_list(list_json("1", [widget_json("a", "1", spec={"tier": "true"})]))
+    world.on_watch([Wait(1), watch_line("MODIFIED", widget_json("a", "2", spec={"tier": "true"})), End.STALL])
     seen: list[str] = []
 
     def vandal(change: Change[KubeObject]) -> None:

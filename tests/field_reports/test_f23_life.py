@@ -10,14 +10,14 @@ import pytest
 from informer import ApiListerWatcher, DegradedListerWatcher, SharedInformer
 from informer.testing import faults, match
 
-from .world import CHECKS, WIDGETS, W, Widget, World, decode_widget
+from .world import CHECKS, WIDGETS, Widget, World, decode_widget, widget_json
 
 
 @pytest.mark.parametrize("synced", [True, False], ids=["after the sync", "from the beginning"])
 async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: bool) -> None:
     """When the server is down for half an hour, the informer should keep retrying with backoff, and then catch up."""
     server = world.server
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     if not synced:
         await server.stop()
     async with world.follow(sync=synced) as follower:
@@ -37,7 +37,7 @@ async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: 
         if synced:
             assert follower.store == ["a"]
         await server.start()
-        server.create(WIDGETS, W("b", ""))
+        server.create(WIDGETS, widget_json("b", ""))
         await asyncio.sleep(61)
         assert follower.store == ["a", "b"]
         assert sorted(follower.calls) == ["add a", "add b"]
@@ -49,7 +49,7 @@ async def test_f23_a_informer_recovers_from_a_long_outage(world: World, synced: 
 async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> None:
     """When a running informer is started again, it should raise RuntimeError and open no second watch."""
     server = world.server
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     refusals: list[BaseException] = []
 
     async with world.follow() as follower:
@@ -67,7 +67,7 @@ async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> Non
         await world.until(10)
         assert len(refusals) == 6
         assert all("already started" in str(error) for error in refusals)
-        server.create(WIDGETS, W("b", ""))
+        server.create(WIDGETS, widget_json("b", ""))
         await world.until(20)
         assert follower.calls == ["add a", "add b"]
         assert len(server.lists()) == len(server.watches()) == 1
@@ -79,7 +79,7 @@ async def test_f23_b_second_start_raises_and_starts_nothing(world: World) -> Non
 async def test_f23_c_stop_during_backoff_is_immediate_and_final(world: World) -> None:
     """When an informer is stopped during a backoff, it should stop at once and for good, and a new one should work."""
     server = world.server
-    server.create(WIDGETS, W("a", ""))
+    server.create(WIDGETS, widget_json("a", ""))
     async with server.api_client() as api:
 
         def make() -> tuple[SharedInformer[Widget], list[str]]:

@@ -119,19 +119,19 @@ CHECKS = (
 # ---------------------------------------------------------------- the wire
 
 
-def W(name: str, rv: str, uid: str = "", spec: dict[str, Any] | None = None, **meta: Any) -> dict[str, Any]:
+def widget_json(name: str, rv: str, uid: str = "", spec: dict[str, Any] | None = None, **meta: Any) -> dict[str, Any]:
     """A widget."""
     metadata = {"name": name, "namespace": TEAM, "uid": uid or f"u-{name}", "resourceVersion": rv, **meta}
     return {"apiVersion": "example.test/v1", "kind": "Widget", "metadata": metadata, "spec": spec or {}}
 
 
-def L(rv: str, items: Sequence[Any] | None, cont: str = "") -> dict[str, Any]:
+def list_json(rv: str, items: Sequence[Any] | None, cont: str = "") -> dict[str, Any]:
     """A list of widgets."""
     meta = {"resourceVersion": rv, "continue": cont}
     return {"apiVersion": "example.test/v1", "kind": "WidgetList", "metadata": meta, "items": items}
 
 
-def ST(code: int, reason: str, message: str, details: Any = None, metadata: Any = None) -> dict[str, Any]:
+def status_json(code: int, reason: str, message: str, details: Any = None, metadata: Any = None) -> dict[str, Any]:
     """A Status that says no."""
     body = {"kind": "Status", "apiVersion": "v1", "metadata": metadata or {}, "status": "Failure", "message": message}
     return body | ({"reason": reason} if reason else {}) | {"code": code, "details": details or {}}
@@ -141,7 +141,7 @@ def to_bytes(value: Any) -> bytes:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def EV(kind: str, obj: Any) -> bytes:
+def watch_line(kind: str, obj: Any) -> bytes:
     """One line of a watch."""
     return b'{"type":"' + kind.encode() + b'","object":' + to_bytes(obj) + b"}\n"
 
@@ -153,7 +153,7 @@ SILENT = Script(End.STALL)
 # ---------------------------------------------------------------- who follows
 
 
-def say(change: Change[Any]) -> str:
+def describe_change(change: Change[Any]) -> str:
     """One change in a few words: what a handler was told."""
     match change:
         case Added(obj):
