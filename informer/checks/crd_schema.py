@@ -350,12 +350,14 @@ def prune_and_default(value: Any, schema: Schema) -> None:
 def re2_pattern(pattern: str) -> re.Pattern[str]:
     r"""Compile a Go (RE2) regular expression with Python's `re`.
 
-    Constructs that differ are rewritten to keep Go's meaning: `$` matches only at the very end, `\s` excludes the
-    vertical tab, and classes such as `\d` match only ASCII.
+    Constructs that differ are rewritten to keep Go's meaning: `$` matches only at the very end unless the pattern
+    starts with the flag `m`, `\s` excludes the vertical tab, classes such as `\d` match only ASCII, and `{,3}` is
+    literal text.
 
     Raises:
         ValueError: The pattern uses syntax that `re` lacks, such as `\pL` or `[[:alpha:]]`.
     """
+    end = "$" if re.match(r"\(\?[is]*m[is]*\)", pattern) else r"\Z"
     parts: list[str] = []
     inside, position = False, 0  # inside a character class
     while position < len(pattern):
@@ -369,8 +371,10 @@ def re2_pattern(pattern: str) -> re.Pattern[str]:
                 raise ValueError("Python has no such character class")
             parts.append({"[": r"\[", r"\s": r" \t\n\f\r"}.get(piece, piece))
             inside = piece != "]"
+        elif pattern.startswith("{,", position):
+            parts.append(r"\{")
         else:
-            parts.append({"$": r"\Z", r"\z": r"\Z", r"\s": r"[ \t\n\f\r]", r"\S": r"[^ \t\n\f\r]"}.get(piece, piece))
+            parts.append({"$": end, r"\z": r"\Z", r"\s": r"[ \t\n\f\r]", r"\S": r"[^ \t\n\f\r]"}.get(piece, piece))
         position += len(piece)
     try:
         return re.compile("".join(parts), re.ASCII)

@@ -193,6 +193,10 @@ def test_any_object_is_judged(spec: dict[str, object]) -> None:
         (r"^[^]a]$", "]", False),
         (r"^[a[]$", "[", True),
         (r"^(?:a|b)\z", "b", True),
+        ("(?m)^a$", "a\nb", True),
+        (r"(?m)^a\z", "a\nb", False),
+        ("^a{,3}$", "aa", False),
+        ("^a{,3}$", "a{,3}", True),
     ],
 )
 def test_patterns(pattern: str, text: str, matches: bool) -> None:
