@@ -167,9 +167,11 @@ async def for_object(
         return found or cache.ended
 
     try:
-        async with asyncio.timeout(timeout):
+        async with asyncio.timeout(timeout) as timer:
             await cache.wait(reached)
     except TimeoutError:
+        if not timer.expired():  # the predicate raised this error
+            raise
         if not cache.synced:
             now = scope.sync_error_text()
         elif key in cache.state.quarantined:

@@ -230,6 +230,18 @@ async def test_wait_until_with_a_coroutine_function():
             await informer.wait_until("default/a", ready, timeout=10)
 
 
+@pytest.mark.parametrize("seconds", [None, 60])
+async def test_wait_until_propagates_a_timeout_error_of_the_predicate(seconds: float | None):
+    """When the predicate raises TimeoutError, it should propagate that error instead of reporting its own timeout."""
+
+    def ready(_: KubeObject | None) -> bool:
+        raise TimeoutError("the pod is overdue")
+
+    async with SharedInformer(source("a")) as informer:
+        with pytest.raises(TimeoutError, match="the pod is overdue"):
+            await informer.wait_until("default/a", ready, timeout=seconds)
+
+
 async def test_wait_until_with_a_bug_in_the_predicate():
     """When the predicate raises, now or at a later state, that should reach the one who waits, and not the informer."""
     fake = source("a")
