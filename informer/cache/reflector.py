@@ -192,7 +192,9 @@ class Reflector(Generic[T]):
         self._stopped = False
 
     async def relist(self) -> None:
-        """List the most recent state as soon as the rate limiter allows, and return once that list is in the store.
+        """List the most recent state and return once that list is in the store.
+
+        The list waits for a running backoff to end, and then for the rate limiter.
 
         Raises:
             InformerError: The informer stopped before the list was complete.
