@@ -80,7 +80,7 @@ def press_ctrl_c():
 
 
 @pytest.mark.parametrize("method", [*WAITS, *WAITS_FOR_THE_STOP])
-def test_ctrl_c(pods, call, hold, method):
+def test_ctrl_c_cancels_only_the_wait(pods, call, hold, method):
     """When Ctrl-C interrupts a wait, it should cancel the wait, add no namespace, and leave the informer running."""
     hold(method, press_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
@@ -92,7 +92,7 @@ def test_ctrl_c(pods, call, hold, method):
     assert (pods.health.synced, len(pods.lister)) == (True, 2)
 
 
-def test_ctrl_c_during_reconnect(pods, monkeypatch):
+def test_ctrl_c_during_reconnect_leaves_the_informer_running(pods, monkeypatch):
     """When Ctrl-C arrives during reconnect, it should raise there and leave the informer running."""
     monkeypatch.setattr(informer.SharedInformer, "reconnect", lambda *_, **__: press_ctrl_c())
     with interruptible(), pytest.raises(KeyboardInterrupt):
@@ -112,7 +112,7 @@ def busy_handler(pods):
 
 
 @pytest.mark.usefixtures("busy_handler")
-def test_ctrl_c_during_remove_informer(factory, pods, monkeypatch):
+def test_remove_informer_completes_despite_ctrl_c(factory, pods, monkeypatch):
     """When Ctrl-C interrupts the wait for a handler, it should still remove the informer."""
     monkeypatch.setattr("informer.cache.handlers.Handler.remove", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
@@ -134,26 +134,26 @@ def outcome_of_a_stop_during(method, factory, call, hold):
 
 
 @pytest.mark.parametrize("method", [method for method in WAITS if method != "SharedInformer.remove_namespace"])
-def test_stop_during_a_wait(factory, call, hold, method):
+def test_wait_names_the_stop_that_ended_it(factory, call, hold, method):
     """When a stop ends a wait, it should give that as the cause."""
     with pytest.raises(InformerError, match=r"^the factory was stopped during the wait: "):
         outcome_of_a_stop_during(method, factory, call, hold).result()
 
 
-def test_stop_during_remove_namespace(factory, call, hold):
+def test_remove_namespace_finishes_or_names_the_stop(factory, call, hold):
     """When the factory stops during the removal of a namespace, it should either finish or give the stop as the cause."""
     error = outcome_of_a_stop_during("SharedInformer.remove_namespace", factory, call, hold).exception()
     assert error is None or str(error).startswith("the factory was stopped during the wait: ")
 
 
 @pytest.mark.parametrize("method", WAITS_FOR_THE_STOP)
-def test_stop_during_stopped(factory, pods, call, hold, method):
+def test_stopped_returns_none_after_a_stop(factory, pods, call, hold, method):
     """When the factory stops while a thread waits for that, it should return None there."""
     assert outcome_of_a_stop_during(method, factory, call, hold).result() is None
 
 
 @pytest.mark.usefixtures("busy_handler")
-def test_stop_during_remove_informer(factory, pods, monkeypatch):
+def test_stop_ends_the_wait_of_remove_informer(factory, pods, monkeypatch):
     """When the factory stops while a removal waits for a handler, it should end that wait without an error."""
     monkeypatch.setattr("informer.blocking.shared_informer.wait_for_thread", lambda *_: pytest.fail("still waiting"))
     with ThreadPoolExecutor(1) as pool:
@@ -164,7 +164,7 @@ def test_stop_during_remove_informer(factory, pods, monkeypatch):
 
 
 @pytest.mark.parametrize("method", CALLS)
-def test_after_the_stop(factory, call, method):
+def test_methods_report_a_stopped_factory(factory, call, method):
     """When the factory has stopped, it should say so, unless the method only cleans up or waits for the stop."""
     factory.stop()
     if method in NEED_A_RUNNING_FACTORY:
@@ -178,7 +178,7 @@ def test_after_the_stop(factory, call, method):
 
 
 @pytest.mark.parametrize("method", CALLS)
-def test_call_from_a_handler(server, factory, pods, call, method):
+def test_methods_can_be_called_from_a_handler(server, factory, pods, call, method):
     """When a handler calls a method of its own informer or factory, it should return there."""
     began, returned = threading.Event(), Calls()
 
@@ -199,7 +199,7 @@ def test_call_from_a_handler(server, factory, pods, call, method):
 
 
 @pytest.mark.parametrize("method", [method for method in CALLS if method != "InformerFactory.quarantined"])
-def test_call_from_the_loop(pods, call, method, caplog):
+def test_methods_reject_a_call_from_the_loop(pods, call, method, caplog):
     """When an index function calls a method that needs the loop, it should fail with an explanation and change nothing."""
     pods.add_index("wrong", lambda _: call(method))
     assert "cannot be used from its own thread" in caplog.text
@@ -208,7 +208,7 @@ def test_call_from_the_loop(pods, call, method, caplog):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["connection", "official"])
-def test_fork(kubeconfig, kind):
+def test_methods_report_a_fork_in_the_child(kubeconfig, kind):
     """When the process has forked, it should say so in the child for each call, and leave the parent's informer alone."""
     if kind == "official":
         pytest.importorskip("kubernetes")

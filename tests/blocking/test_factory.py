@@ -21,7 +21,7 @@ class Pod:
     metadata: Metadata
 
 
-def test_shared(factory, pods):
+def test_same_selection_returns_the_same_informer(factory, pods):
     """When the same selection is requested twice, it should return the same informer, which probes accept."""
     assert factory.informer(PODS) is pods
     assert factory.informers == [pods]
@@ -42,7 +42,7 @@ def test_arguments_are_forwarded(factory, monkeypatch):
     assert raised.value.args == ({name: name for name in names},)
 
 
-def test_degraded_mode_models_and_metrics(server, client):
+def test_invalid_object_is_quarantined_and_the_rest_are_cached(server, client):
     """When an object is invalid, it should be quarantined, while the others become instances and are counted."""
     server.create(PODS, pod("bad", timeout="5"))
     registry, quarantined = CollectorRegistry(), Calls()
@@ -56,7 +56,7 @@ def test_degraded_mode_models_and_metrics(server, client):
         assert registry.get_sample_value("informer_objects", {"resource": "pods.v1", "informer": ""}) == 2
 
 
-def test_forbidden(server, factory):
+def test_forbidden_list_raises_instead_of_reading_as_empty(server, factory):
     """When the list is forbidden, it should raise from the wait and from the lister, and never read as empty."""
     server.forbid(PODS)
     pods = factory.informer(PODS)
@@ -69,7 +69,7 @@ def test_forbidden(server, factory):
 
 
 @pytest.mark.parametrize("of_factory", [True, False])
-def test_stop_during_the_wait_for_sync(server, factory, monkeypatch, of_factory):
+def test_wait_for_sync_names_the_stop_that_ended_it(server, factory, monkeypatch, of_factory):
     """When a stop ends the wait for the sync, it should give that as the cause."""
     waiting, for_sync = threading.Event(), informer.informers.waiting.for_sync
     monkeypatch.setattr("informer.informers.waiting.for_sync", lambda *given: waiting.set() or for_sync(*given))
@@ -96,7 +96,7 @@ def test_on_unhealthy_may_block(server, client):
 # ---------------------------------------------------------------------- start
 
 
-def test_before_the_start(client):
+def test_unstarted_factory_has_no_thread_and_rejects_calls(client):
     """When a factory has not been started, it should have no thread, say so, and ignore a stop."""
     with no_thread_left():
         factory = blocking.InformerFactory(client)
@@ -111,19 +111,19 @@ def test_before_the_start(client):
 
 
 @pytest.mark.parametrize("wrong", [None, "kubeconfig", object()])
-def test_not_a_client(wrong):
+def test_wrong_client_type_is_rejected(wrong):
     """When the client is not a client, it should be rejected instead of using the default kubeconfig."""
     with pytest.raises(TypeError, match=r"blocking\.connect\(\)"):
         blocking.InformerFactory(wrong)
 
 
-def test_failed_connect(tmp_path):
+def test_failed_connect_leaves_no_thread(tmp_path):
     """When `connect` finds no kubeconfig, it should raise ConfigError and leave no thread."""
     with no_thread_left(), pytest.raises(ConfigError):
         blocking.connect(tmp_path / "missing")
 
 
-def test_failed_start(tmp_path):
+def test_failed_start_leaves_no_thread(tmp_path):
     """When the client's certificate cannot be loaded, it should raise from start and leave no thread."""
     official = pytest.importorskip("kubernetes.client")
     settings = official.Configuration(host="https://127.0.0.1:1", ssl_ca_cert=str(tmp_path / "missing"))
@@ -133,7 +133,7 @@ def test_failed_start(tmp_path):
     factory.stop()
 
 
-def test_stop_during_the_start(client, monkeypatch):
+def test_stop_during_the_start_takes_effect(client, monkeypatch):
     """When a signal handler calls stop during the start, it should be stopped once start returns."""
     factory, start = blocking.InformerFactory(client), informer.InformerFactory.start
 
@@ -165,7 +165,7 @@ READS = [
 
 
 @pytest.mark.parametrize("arguments", [{}, {"model": Pod}, {"namespace": ["default"]}], ids=str)
-def test_after_the_stop(server, factory, arguments):
+def test_reads_raise_after_the_stop(server, factory, arguments):
     """When the factory has stopped, it should say so on every read, even of a lister that was obtained earlier."""
     pods = factory.informer(PODS, **arguments)
     lister, index = pods.lister, pods.add_index("all", lambda _: ["x"])
@@ -204,7 +204,7 @@ def test_stop_waits_for_the_running_call(factory, pods):
     assert calls.empty()
 
 
-def test_handler_that_waits_for_the_stopping_thread(factory, pods, caplog):
+def test_stop_times_out_and_names_a_blocked_handler(factory, pods, caplog):
     """When a handler waits for the thread that calls stop, it should return after the timeout and name the handler."""
     threads, lock = Calls(), threading.Lock()
 
@@ -224,7 +224,7 @@ def test_handler_that_waits_for_the_stopping_thread(factory, pods, caplog):
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_stop_from_handlers(factory, pods, count, caplog):
+def test_concurrent_stops_from_handlers_return(factory, pods, count, caplog):
     """When handlers call stop at the same time, it should return in each of them."""
     together, returned = threading.Barrier(count + 1), Calls()
 
@@ -254,7 +254,7 @@ def on_signal():
     signal.signal(signal.SIGUSR1, before)
 
 
-def test_stop_from_a_signal_handler(factory, pods, on_signal):
+def test_stop_from_a_signal_handler_ends_the_iteration(factory, pods, on_signal):
     """When a signal handler calls stop while the main thread iterates over changes, it should end the iteration."""
     send = on_signal(factory.stop)
     with pods.changes() as changes:
@@ -264,7 +264,7 @@ def test_stop_from_a_signal_handler(factory, pods, on_signal):
     assert pods.health.state == "stopped"
 
 
-def test_stop_from_a_signal_handler_during_a_stop(factory, pods, on_signal):
+def test_stop_is_reentrant_from_a_signal_handler(factory, pods, on_signal):
     """When a signal handler calls stop while the main thread is already in stop, it should return from both."""
     began, signalled = threading.Event(), threading.Event()
     send = on_signal(lambda: (signalled.set(), factory.stop()))
@@ -281,7 +281,7 @@ def test_stop_from_a_signal_handler_during_a_stop(factory, pods, on_signal):
     assert signalled.is_set()
 
 
-def test_stop_while_the_loop_is_blocked(factory, monkeypatch):
+def test_stop_returns_while_the_loop_is_blocked(factory, monkeypatch):
     """When the loop is blocked, for example by a lock that an interrupted thread holds, it should not hang in stop."""
     threads, release = Calls(), threading.Event()
     factory.informer(PODS, decode=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS))
@@ -294,7 +294,7 @@ def test_stop_while_the_loop_is_blocked(factory, monkeypatch):
     release.set()
 
 
-def test_ctrl_c_during_a_wait(server, factory, pods, monkeypatch):
+def test_ctrl_c_during_a_wait_leaves_the_factory_running(server, factory, pods, monkeypatch):
     """When Ctrl-C interrupts a wait, it should raise there and leave the factory running."""
     monkeypatch.setattr(informer.InformerFactory, "wait_for_sync", wait_for_ctrl_c)
     with interruptible(), pytest.raises(KeyboardInterrupt):
@@ -303,14 +303,14 @@ def test_ctrl_c_during_a_wait(server, factory, pods, monkeypatch):
     eventually(lambda: "default/c" in pods.lister)
 
 
-def test_call_from_the_loop(factory, pods, caplog):
+def test_stop_from_the_loop_is_rejected(factory, pods, caplog):
     """When an index function calls a blocking method, it should fail with an explanation instead of hanging."""
     pods.add_index("wrong", lambda _: factory.stop())
     assert "cannot be used from its own thread" in caplog.text
     assert pods.health.state == "live"
 
 
-def test_unexpected_exception(server, client, monkeypatch, caplog):
+def test_unexpected_exception_is_logged_and_raised(server, client, monkeypatch, caplog):
     """When a bug stops the informers, it should be logged, and raised by reads, by changes() and by the block."""
 
     def bug(*_):
@@ -333,7 +333,7 @@ def test_unexpected_exception(server, client, monkeypatch, caplog):
         factory.__exit__(None, None, None)
 
 
-def test_shared_connection(kubeconfig):
+def test_shared_connection_outlives_and_stops_its_factories(kubeconfig):
     """When factories share a connection, it should outlive each of them, and stop the rest when it is closed."""
     with open_client("connection", kubeconfig) as connection:
         first, second = blocking.InformerFactory(connection), blocking.InformerFactory(connection)

@@ -43,7 +43,7 @@ def touch_and_wait(server, pods, numbers):
     eventually(lambda: number(pods.lister["default/a"]) == str(value))
 
 
-def test_relist(factory):
+def test_relist_applies_changed_known_bad_keys(factory):
     """When the known-bad keys have changed, it should have applied them once relist returns."""
     keys = set()
     pods = factory.informer(PODS, checks=[checks.known_bad(keys)])
@@ -56,7 +56,7 @@ def test_relist(factory):
     assert (len(pods.lister), factory.quarantined()) == (2, [])
 
 
-def test_wait_for_version(server, factory):
+def test_wait_for_version_makes_a_write_visible(server, factory):
     """When it waits for the version of a write, it should then read that write, and time out on a later version."""
     pods = factory.informer(PODS, namespace=["default", "quiet"])
     version = server.create(PODS, pod("c"))["metadata"]["resourceVersion"]
@@ -68,7 +68,7 @@ def test_wait_for_version(server, factory):
         pods.wait_for_version(version, timeout=SECONDS, namespace="other")
 
 
-def test_reconnect(server, pods):
+def test_reconnect_reopens_a_silent_watch(server, pods):
     """When the watch has been silent for long enough, it should reopen it without a list."""
     touch_and_wait(server, pods, [1])
     pods.reconnect(silent_for=10 * SECONDS)
@@ -79,8 +79,8 @@ def test_reconnect(server, pods):
     assert len(server.lists()) == 1
 
 
-def test_namespaces(server, factory):
-    """When a namespace is added and removed, it should follow in the lister and the handlers, unless it cannot sync."""
+def test_namespaces_can_be_added_and_removed(server, factory):
+    """When a namespace is added or removed, it should update the lister and the handlers, unless it cannot sync."""
     server.create(PODS, ELSEWHERE)
     server.forbid(PODS, namespace="secret")
     pods, deleted = factory.informer(PODS, namespace=["default"]), Calls()
@@ -95,12 +95,12 @@ def test_namespaces(server, factory):
     assert [*pods.health.namespaces] == ["default"]
 
 
-def test_shard(factory, pods):
+def test_informer_reports_its_shard(factory, pods):
     """When an informer is sharded, it should report its shard."""
     assert (pods.shard, factory.informer(PODS, shard=Shard(0, 2)).shard) == (None, Shard(0, 2))
 
 
-def test_backlog_and_has_synced(factory, pods):
+def test_blocked_handler_has_a_backlog_and_has_not_synced(factory, pods):
     """When a handler is blocked in an initial add, it should have a backlog, and sync only after its calls."""
     began, release = threading.Event(), threading.Event()
     registration = pods.add_handler(on_add=lambda _: began.set() or release.wait(SECONDS))
@@ -114,7 +114,7 @@ def test_backlog_and_has_synced(factory, pods):
     assert not registration.has_synced
 
 
-def test_stopped_after_a_bug(server, client, monkeypatch):
+def test_stopped_returns_the_unexpected_exception(server, client, monkeypatch):
     """When a bug stops the informers, it should return that exception, before and after the call of stop."""
     bug = AttributeError("a bug")
 
@@ -135,7 +135,7 @@ def test_stopped_after_a_bug(server, client, monkeypatch):
 
 
 @pytest.mark.parametrize(("uwsgi", "warnings"), [({"has_threads": 0}, 1), ({"has_threads": 1}, 0), ({}, 0)], ids=str)
-def test_uwsgi(client, monkeypatch, caplog, uwsgi, warnings):
+def test_uwsgi_without_threads_causes_a_warning(client, monkeypatch, caplog, uwsgi, warnings):
     """When a factory starts under uWSGI, it should name --enable-threads if threads are disabled."""
     monkeypatch.setitem(sys.modules, "uwsgi", SimpleNamespace(**uwsgi))
     with blocking.InformerFactory(client):
@@ -145,7 +145,7 @@ def test_uwsgi(client, monkeypatch, caplog, uwsgi, warnings):
 # ---------------------------------------------------------------------- wait_until
 
 
-def test_wait_until(server, factory):
+def test_predicate_receives_each_state_in_the_calling_thread(server, factory):
     """When the predicate blocks, it should delay no update, and then get each state in the calling thread."""
     pods, seen = factory.informer(PODS, model=Pod), []
 
@@ -162,7 +162,7 @@ def test_wait_until(server, factory):
     assert pods._twin.scopes[""].cache._waiting == []
 
 
-def test_wait_until_without_time(pods):
+def test_zero_timeout_checks_the_predicate_once(pods):
     """When the timeout is 0, it should check the cached state or the object's absence once."""
     assert pods.wait_until("default/a", bool, timeout=0).name == "a"
     assert pods.wait_until("default/z", lambda obj: obj is None, timeout=0) is None
@@ -170,7 +170,7 @@ def test_wait_until_without_time(pods):
         pods.wait_until("default/z", bool, timeout=0)
 
 
-def test_predicate_outlasts_the_timeout(server, pods, monkeypatch):
+def test_slow_predicate_gets_the_latest_state_at_the_timeout(server, pods, monkeypatch):
     """When the timeout expires while the predicate is behind, it should call it once more, with the latest state."""
     timeouts, seen, real_timeout = Calls(), [], asyncio.timeout
 
@@ -193,7 +193,7 @@ def test_predicate_outlasts_the_timeout(server, pods, monkeypatch):
     assert seen == [None, "3"]
 
 
-def test_predicate_falls_behind(server, client):
+def test_slow_predicate_skips_the_oldest_states(server, client):
     """When the predicate is more than max_backlog states behind, it should skip the oldest."""
     seen = []
 
@@ -211,7 +211,7 @@ def test_predicate_falls_behind(server, client):
 
 
 @pytest.mark.parametrize("error", [WaitError("no"), TimeoutError(), SystemExit(3), KeyboardInterrupt()], ids=repr)
-def test_predicate_raises(pods, error):
+def test_predicate_exception_propagates(pods, error):
     """When the predicate raises, it should raise the same exception, and leave the informer running."""
 
     def fail(_):
@@ -223,13 +223,13 @@ def test_predicate_raises(pods, error):
     pods.relist()
 
 
-def test_predicate_stops_the_factory(factory, pods):
+def test_stop_from_the_predicate_ends_the_wait(factory, pods):
     """When the predicate itself stops the factory, it should end the wait instead of hanging."""
     with pytest.raises(InformerError, match="the factory was stopped during the wait"):
         pods.wait_until("default/a", lambda _: factory.stop())
 
 
-def test_wrong_arguments_of_wait_until(pods):
+def test_wait_until_rejects_invalid_arguments(pods):
     """When the key or the predicate cannot work, it should be rejected at once."""
     with pytest.raises(ValueError, match="namespace/name"):
         pods.wait_until("a", bool)
@@ -241,7 +241,7 @@ def test_wrong_arguments_of_wait_until(pods):
 # ---------------------------------------------------------------------- remove_informer
 
 
-def test_remove_informer(server, factory, pods):
+def test_remove_informer_stops_only_that_informer(server, factory, pods):
     """When an informer is removed, it should end its watch, handlers and iterators, and spare the other informers."""
     other, threads = factory.informer(PODS, namespace="default"), Calls()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()))
@@ -284,7 +284,7 @@ def test_remove_informer_waits_for_the_running_call(factory, pods):
     assert (calls.next(), calls.empty()) == (2, True)
 
 
-def test_two_threads_remove_an_informer(factory, pods):
+def test_concurrent_removals_both_wait_for_the_handler(factory, pods):
     """When a second thread removes the informer during the first one's wait, both should wait for the running call."""
     calls, release = Calls(), threading.Event()
     registration = pods.add_handler(on_add=lambda obj: calls.put(obj.name) or release.wait(SECONDS))
@@ -301,7 +301,7 @@ def test_two_threads_remove_an_informer(factory, pods):
     assert ([removal.result() for removal in removals], factory.informers) == ([None, None], [])
 
 
-def test_remove_informer_gives_up(factory, pods, monkeypatch, caplog):
+def test_remove_informer_times_out_and_names_the_handler(factory, pods, monkeypatch, caplog):
     """When a handler's call does not end in time, it should name the handler and remove the informer anyway."""
     threads, release = Calls(), threading.Event()
     pods.add_handler(on_add=lambda _: threads.put(threading.current_thread()) or release.wait(SECONDS), name="router")
@@ -314,7 +314,7 @@ def test_remove_informer_gives_up(factory, pods, monkeypatch, caplog):
     thread.join(SECONDS)
 
 
-def test_handlers_remove_each_others_informer(factory, pods, caplog):
+def test_mutual_informer_removal_does_not_deadlock(factory, pods, caplog):
     """When the handlers of two informers each remove the other informer, it should not wait for the time limit."""
     other, together, threads = factory.informer(PODS, namespace="default"), threading.Barrier(2), Calls()
 
@@ -330,7 +330,7 @@ def test_handlers_remove_each_others_informer(factory, pods, caplog):
     assert (factory.informers, caplog.messages) == ([], [])
 
 
-def test_remove_something_else(client, factory, pods):
+def test_remove_informer_rejects_a_foreign_argument(client, factory, pods):
     """When the argument is not an informer of this factory, it should be rejected, and keep its handlers."""
     registration = pods.add_handler(on_add=lambda _: None)
     with pytest.raises(TypeError, match="not Resource"):

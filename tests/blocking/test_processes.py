@@ -39,7 +39,7 @@ def arguments(request, kubeconfig):
     return kubeconfig, request.param
 
 
-def test_fork(server, arguments):
+def test_forked_child_fails_without_affecting_the_parent(server, arguments):
     """When the process forks, it should say so in the child, and the child's stop and exit should spare the parent."""
     source = """
 registration = pods.add_handler(on_add=lambda _: None)
@@ -73,7 +73,7 @@ wait_for_pod_c()
 
 # These versions refuse to start any thread after the main thread has returned (cpython#113964).
 @pytest.mark.xfail((3, 12) <= sys.version_info < (3, 12, 3), reason="a bug of Python 3.12.0 to 3.12.2", run=False)
-def test_main_thread_returns(server, arguments):
+def test_requests_continue_after_the_main_thread_returns(server, arguments):
     """When the main thread has returned while another thread works, it should still send requests."""
     source = """
 def work():
@@ -93,7 +93,7 @@ threading.Thread(target=work).start()
         assert process.stdout.read() == "c\nsynced\n"
 
 
-def test_exit_without_stop(arguments):
+def test_process_exits_despite_a_hanging_handler(arguments):
     """When a program ends while a handler hangs, it should exit quietly, without having imported kubernetes-asyncio."""
     source = """
 began = threading.Event()
@@ -111,7 +111,7 @@ service = Service()
         assert process.stdout.read() == "False\n"
 
 
-def test_ctrl_c(arguments):
+def test_ctrl_c_in_the_block_ends_all_threads(arguments):
     """When Ctrl-C arrives in a with block, it should stop the factory and leave only the main thread."""
     source = """
 factory.stop()
@@ -129,7 +129,7 @@ except KeyboardInterrupt:
         assert process.stdout.read() == "1\n"
 
 
-def test_stop_at_exit(arguments):
+def test_stop_works_from_atexit(arguments):
     """When stop is registered with atexit, it should still reach the loop and wait for the threads."""
     source = """
 import atexit
@@ -141,7 +141,7 @@ atexit.register(factory.stop)
         assert process.stdout.read() == "stopped 1\n"
 
 
-def test_exit_while_decoding(kubeconfig):
+def test_exit_waits_for_a_decoding_thread(kubeconfig):
     """When a program ends while its informer is decoding, it should end that thread before the interpreter kills it."""
     source = """
 import atexit, sys, threading, time

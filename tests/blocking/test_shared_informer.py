@@ -14,7 +14,7 @@ from tests.blocking.support import Calls, eventually, pod, touch, wait_for_ctrl_
 from tests.processes import SECONDS, interruptible
 
 
-def test_handlers(server, pods):
+def test_each_handler_runs_in_order_in_its_own_thread(server, pods):
     """When objects change, it should call each handler in order in its own thread, even while another one blocks."""
     calls, release = Calls(), threading.Event()
     pods.add_handler(on_add=lambda _: release.wait(SECONDS))
@@ -40,14 +40,14 @@ def test_handlers(server, pods):
         ({"on_update": lambda new: new}, "on_update must accept 2 positional arguments"),
     ],
 )
-def test_wrong_callbacks(pods, callbacks, message):
+def test_invalid_callbacks_are_rejected(pods, callbacks, message):
     """When a callback cannot work, it should be rejected at once."""
     with pytest.raises(TypeError, match=message):
         pods.add_handler(**callbacks)
 
 
 @pytest.mark.parametrize(("fail", "text"), [(int, "invalid literal"), (sys.exit, "on_add called sys.exit()")])
-def test_failing_handler(pods, fail, text, caplog):
+def test_handler_error_is_logged_and_delivery_continues(pods, fail, text, caplog):
     """When a handler raises or calls sys.exit(), it should log that and go on."""
 
     def on_add(calls, obj):
@@ -62,7 +62,7 @@ def test_failing_handler(pods, fail, text, caplog):
     assert text in caplog.text
 
 
-def test_remove(factory, pods):
+def test_remove_ends_the_thread_and_is_idempotent(factory, pods):
     """When a handler is removed, it should end its thread, and removing it again should do nothing."""
     calls = Calls()
     registration = pods.add_handler(on_add=lambda _: calls.put(threading.current_thread()))
@@ -74,7 +74,7 @@ def test_remove(factory, pods):
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_remove_from_handlers(pods, count):
+def test_removal_from_handlers_does_not_deadlock(pods, count):
     """When a handler removes itself, or two remove each other, it should not deadlock."""
     together, calls = threading.Barrier(count + 1), Calls()
 
@@ -88,7 +88,7 @@ def test_remove_from_handlers(pods, count):
     assert [calls.next() for _ in range(count)] == ["a"] * count
 
 
-def test_remove_itself_in_a_batch(server, factory):
+def test_handler_gets_no_call_after_removing_itself(server, factory):
     """When a handler removes itself while changes are pending, it should get no further call, not even for that change."""
     for name in "cdef":
         server.create(PODS, pod(name))
@@ -110,7 +110,7 @@ def test_remove_itself_in_a_batch(server, factory):
     assert calls == ["a", "change", "b", "change", "c", "removed"]
 
 
-def test_remove_from_another_thread_in_a_batch(pods):
+def test_remove_waits_for_the_call_and_drops_pending_changes(pods):
     """When another thread removes a busy handler, it should wait for the current call, and drop the pending changes."""
     entered, calls = threading.Event(), []
 
@@ -125,7 +125,7 @@ def test_remove_from_another_thread_in_a_batch(pods):
     assert calls == ["a"]
 
 
-def test_one_switch(pods, monkeypatch):
+def test_pending_changes_reach_the_thread_in_one_batch(pods, monkeypatch):
     """When several changes are pending, it should hand them to the handler's thread at once."""
     jobs, calls, submit = [], [], DaemonThread.submit
     monkeypatch.setattr(DaemonThread, "submit", lambda *arguments: jobs.append(1) or submit(*arguments))
@@ -133,7 +133,7 @@ def test_one_switch(pods, monkeypatch):
     assert (len(jobs), len(calls)) == (1, 2)
 
 
-def test_wait_for_a_handler(pods):
+def test_handler_syncs_only_after_its_last_initial_add(pods):
     """When a handler is still in its last initial add, it should keep the wait for that handler's sync waiting."""
     calls, release = Calls(), threading.Event()
 
@@ -150,7 +150,7 @@ def test_wait_for_a_handler(pods):
     registration.wait_for_sync(timeout=SECONDS)
 
 
-def test_a_handler_waits_for_itself(pods):
+def test_handler_cannot_wait_for_its_own_sync(pods):
     """When a handler waits for its own sync, it should raise instead of hanging."""
     registrations, errors = Calls(), Calls()
 
@@ -166,13 +166,13 @@ def test_a_handler_waits_for_itself(pods):
     assert "cannot wait for its own sync" in errors.next()
 
 
-def test_changes_without_with(pods):
+def test_iterating_changes_requires_a_with_block(pods):
     """When the result of `changes()` is iterated directly, it should name the missing `with`."""
     with pytest.raises(TypeError, match=r"with pods\.changes\(\) as changes"):
         list(pods.changes())
 
 
-def test_changes(server, pods):
+def test_changes_yields_the_cache_and_then_each_change(server, pods):
     """When changes are iterated, it should yield the cached objects and then each change, until the block is left."""
     with pods.changes() as changes:
         touch(server, "a", 1)
@@ -200,7 +200,7 @@ def test_changes_are_merged(server, client):
     assert updates[-1] == "49"
 
 
-def test_changes_after_an_interruption(server, pods, monkeypatch):
+def test_changes_resumes_after_an_interruption(server, pods, monkeypatch):
     """When an exception from a signal handler interrupts the wait, it should continue afterwards with the next change."""
     with pods.changes() as changes:
         assert [next(changes).object.name for _ in range(2)] == ["a", "b"]

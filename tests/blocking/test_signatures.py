@@ -72,7 +72,7 @@ def signatures(function, left_out):
 
 
 @pytest.mark.parametrize(("twin", "function", "different"), TWINS, ids=[row[1].__qualname__ for row in TWINS])
-def test_twins(twin, function, different):
+def test_blocking_signatures_match_asyncio(twin, function, different):
     """When a function exists in both forms, it should have the same parameters, defaults, types and overloads."""
     assert signatures(function, different) == signatures(twin, different)
     one_sided = inspect.signature(twin).parameters.keys() ^ inspect.signature(function).parameters.keys()
@@ -81,7 +81,7 @@ def test_twins(twin, function, different):
 
 
 @pytest.mark.parametrize("member", PROPERTIES)
-def test_properties(member):
+def test_blocking_properties_match_asyncio(member):
     """When a member is a property with asyncio, it should be a blocking property of the same type."""
     twin, blocking_property = both(member)
     assert signatures(blocking_property.fget, set()) == signatures(twin.fget, set())

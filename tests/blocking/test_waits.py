@@ -33,7 +33,7 @@ def wait(client, condition=conditions.job_succeeded, name="migrate", **arguments
     return blocking.wait_for(client, JOBS, name, condition, **{"namespace": "shop", "timeout": 120, **arguments})
 
 
-def test_calling_thread(server, connection) -> None:
+def test_condition_runs_in_the_calling_thread(server, connection) -> None:
     """When the condition blocks on another call, it should work, because it runs in the calling thread."""
     threads = set()
 
@@ -48,14 +48,14 @@ def test_calling_thread(server, connection) -> None:
 
 
 @pytest.mark.long
-def test_busy_server(server, connection) -> None:
+def test_throttled_list_is_retried_with_a_zero_timeout(server, connection) -> None:
     """When the only list of a check is rejected with 429 and a Retry-After, it should be retried."""
     server.faults.add(match("list"), faults.status_answer(429, "TooManyRequests", "try later", retry_after=1))
     assert wait(connection, bool, timeout=0).name == "migrate"
     assert [one.status for one in server.lists()] == [429, 200]
 
 
-def test_failures(server, connection) -> None:
+def test_failed_wait_raises_the_asyncio_errors(server, connection) -> None:
     """When a wait fails, it should raise what the asyncio form raises."""
     with pytest.raises(TimeoutError, match="active=1"):
         wait(connection, timeout=0)
@@ -69,14 +69,14 @@ def test_failures(server, connection) -> None:
         wait(connection, timeout=0)
 
 
-def test_recheck(connection) -> None:
+def test_recheck_period_calls_the_condition_again(connection) -> None:
     """When a recheck period is given, it should call the condition again although nothing changes."""
     answers = [True, False, False]
     wait(connection, lambda _: answers.pop(), recheck_period=0.01)
     assert answers == []
 
 
-def test_deletion(server, connection) -> None:
+def test_deletion_wait_returns_once_the_object_is_gone(server, connection) -> None:
     """When the object exists it should time out, and when it is gone or is another object it should return."""
     with pytest.raises(TimeoutError, match="still exists"):
         blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", timeout=0)
@@ -85,7 +85,7 @@ def test_deletion(server, connection) -> None:
     blocking.wait_for_deletion(connection, JOBS, "migrate", namespace="shop", timeout=120)
 
 
-def test_interrupted(connection) -> None:
+def test_ctrl_c_or_close_ends_the_wait(connection) -> None:
     """When Ctrl-C interrupts the condition or the connection is closed, it should end the wait."""
 
     def interrupted(_):
@@ -97,7 +97,7 @@ def test_interrupted(connection) -> None:
         wait(connection, lambda _: connection.close())
 
 
-def test_asynchronous_condition(connection) -> None:
+def test_asynchronous_condition_is_rejected(connection) -> None:
     """When the condition is or returns a coroutine, it should raise, because a coroutine would count as true."""
 
     async def never(_):
@@ -110,7 +110,7 @@ def test_asynchronous_condition(connection) -> None:
 
 
 @pytest.mark.long
-def test_official_client(server) -> None:
+def test_wait_with_the_official_client_leaves_no_thread(server) -> None:
     """When the official client is passed, it should leave no thread, and the asyncio form should name this one."""
     client = pytest.importorskip("kubernetes.client")
     set_status(server, COMPLETE)

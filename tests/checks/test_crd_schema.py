@@ -1,4 +1,4 @@
-"""What a CRD's schema would refuse; the same table is put to a real server in `tests/real/test_schema_real.py`."""
+"""`checks.schema`. `tests/real/test_schema_real.py` runs the same cases against a real API server."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ EVERYTHING = checks.schema(crd(SPEC_SCHEMA))
 
 
 @pytest.mark.parametrize(("spec", "expected"), CASES, ids=[json.dumps(spec) for spec, _ in CASES])
-def test_fields(spec: object, expected: list[str]) -> None:
-    """When a spec is judged, the fields that the server would refuse should be named, and no others."""
+def test_check_reports_the_fields_that_the_server_rejects(spec: object, expected: list[str]) -> None:
+    """When a spec is validated, it should report exactly the fields that the API server would reject."""
     assert fields(EVERYTHING, spec) == expected
 
 
@@ -62,15 +62,15 @@ def test_fields(spec: object, expected: list[str]) -> None:
         ),
     ],
 )
-def test_words(schema: dict[str, object], value: object, text: str) -> None:
-    """When a value is refused, the problem should say what is wrong and what would be accepted."""
+def test_problem_gives_the_reason_and_the_expected_value(schema: dict[str, object], value: object, text: str) -> None:
+    """When a value is rejected, it should say what is wrong and what would be accepted."""
     check = checks.schema(crd({"type": "object", "properties": {"f": schema}}))
     (problem,) = check(obj({"f": value}))
     assert str(problem).startswith(text)
 
 
-def test_it_changes_nothing() -> None:
-    """When an object is judged, defaults should be filled in and unknown fields pruned in a copy only."""
+def test_check_modifies_neither_object_nor_crd() -> None:
+    """When an object is validated, it should apply defaults and pruning only to a copy."""
     judged = obj({"unknown": 1, "req": "a"})
     before, schema = judged.raw, crd(SPEC_SCHEMA)
     check = checks.schema(schema)
@@ -79,7 +79,7 @@ def test_it_changes_nothing() -> None:
     assert schema == crd(SPEC_SCHEMA)
 
 
-def test_metadata_is_not_its_business() -> None:
+def test_metadata_is_not_validated() -> None:
     """When the schema constrains metadata, apiVersion or kind, nothing should be reported: the server has rules for these."""
     made = crd(SPEC_SCHEMA)
     root = made["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
@@ -90,8 +90,8 @@ def test_metadata_is_not_its_business() -> None:
     assert [problem.path_text for problem in check(KubeObject.parse(b'{"metadata":{"name":"a"}}'))] == ["spec"]
 
 
-def test_versions() -> None:
-    """When a CRD has several versions, each object should be judged by its own; without one, by the stored one."""
+def test_object_is_validated_against_its_own_version() -> None:
+    """When a CRD has several versions, it should use the schema of the object's version, or else the storage version."""
     made = crd({"type": "object", "properties": {"f": TEXT}})
     other = crd({"type": "object", "properties": {"f": {"type": "integer"}}}, version="v2")["spec"]["versions"][0]
     made["spec"]["versions"] = [other | {"storage": False}, *made["spec"]["versions"]]
@@ -104,8 +104,8 @@ def test_versions() -> None:
     assert [problem.path_text for problem in check(bare)] == ["spec.f"]
 
 
-def test_what_is_not_judged_is_named() -> None:
-    """When a schema has CEL rules, or patterns and formats that nothing here can judge, they should be named, not hidden."""
+def test_skipped_constraints_are_listed() -> None:
+    """When a schema has CEL rules or unsupported patterns or formats, it should list them in `unjudged`."""
     rule = {"rule": "self.size() > 1"}
     check = checks.schema(
         crd(
@@ -138,21 +138,21 @@ def test_what_is_not_judged_is_named() -> None:
     ],
     ids=["another kind", "a list", "v1beta1", "no schema", "a broken schema"],
 )
-def test_no_crd(document: object, message: str) -> None:
-    """When what is given is no CRD with a schema, the error should say what is wrong with it."""
+def test_malformed_crd_is_rejected(document: object, message: str) -> None:
+    """When the argument is not a CRD with a schema, it should raise an error that says what is wrong."""
     with pytest.raises(ValueError, match=message):
         checks.schema(document)
 
 
-def test_without_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_jsonschema_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     """When jsonschema is not installed, the error should say how to install it."""
     monkeypatch.setitem(sys.modules, "jsonschema", None)
     with pytest.raises(ImportError, match=r"pip install 'kube-informer\[schema\]'"):
         checks.schema(crd(SPEC_SCHEMA))
 
 
-async def test_in_a_scan() -> None:
-    """When a scan uses it beside other checks, every bad object should be named with all its problems."""
+async def test_scan_combines_the_schema_with_other_checks() -> None:
+    """When a scan uses a schema and other checks, it should report each invalid object with all its problems."""
     page = Page([widget("good", spec={"req": "a"}), widget("bad", spec={"dur": "1", "i": "x"})], "1")
     more: list[checks.Check] = [EVERYTHING, checks.duration("spec.dur")]
     report: ScanReport = await scan(Scripted(page), checks=more)
@@ -171,8 +171,8 @@ JSON = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from([*SPEC_SCHEMA["properties"], "unknown"]), JSON, max_size=6))
-def test_any_object_is_judged(spec: dict[str, object]) -> None:
-    """When a field holds anything that JSON can hold, it should be judged without an exception, and always the same way."""
+def test_any_json_is_validated_deterministically(spec: dict[str, object]) -> None:
+    """When a field holds arbitrary JSON, it should be validated deterministically and without an exception."""
     first = list(EVERYTHING(obj(spec)))
     assert first == list(EVERYTHING(obj(copy.deepcopy(spec))))
     assert not [problem for problem in first if problem.path[:1] != ("spec",)]
@@ -199,14 +199,14 @@ def test_any_object_is_judged(spec: dict[str, object]) -> None:
         ("^a{,3}$", "a{,3}", True),
     ],
 )
-def test_patterns(pattern: str, text: str, matches: bool) -> None:
+def test_patterns_keep_their_go_meaning(pattern: str, text: str, matches: bool) -> None:
     """When a pattern of Go's means something else in Python, it should be read as Go reads it."""
     assert bool(crd_schema.re2_pattern(pattern).search(text)) is matches
 
 
 @pytest.mark.parametrize("pattern", [r"\pL", "[[:alpha:]]", r"[\S]", "(", r"\Qa\E", "a(?i)b"])
-def test_patterns_beyond_python(pattern: str) -> None:
-    """When Python has no such pattern, it should be refused rather than misread."""
+def test_unsupported_pattern_is_rejected(pattern: str) -> None:
+    """When a pattern uses syntax that Python lacks, it should be rejected instead of misread."""
     with pytest.raises(ValueError, match="Python"):
         crd_schema.re2_pattern(pattern)
 
@@ -215,13 +215,13 @@ def test_patterns_beyond_python(pattern: str) -> None:
     st.text(max_size=30),
     st.sampled_from(["date", "date-time", "duration", "byte", "ipv4", "cidr", "mac", "uri", "uuid"]),
 )
-def test_formats_take_any_text(text: str, name: str) -> None:
-    """When a text is anything at all, a format should answer, not raise."""
+def test_formats_never_raise(text: str, name: str) -> None:
+    """When a format validates an arbitrary string, it should return a result and not raise."""
     assert openapi_formats.problem(name, text, "string") in {None, f"not of the format {name}"}
 
 
-def test_a_pattern_that_python_would_not_finish() -> None:
-    """When a name breaks a pattern such as Cilium's, which has very many ways to match, the check should come to an end."""
+def test_pattern_check_avoids_exponential_backtracking() -> None:
+    """When a name violates a pattern that backtracks exponentially, as Cilium's does, it should still finish."""
     spec = {"type": "object", "properties": {"name": {"type": "string", "pattern": "^([-a-zA-Z0-9_]+[.]?)+$"}}}
     body = {"metadata": {"name": "a"}, "spec": {"name": f"{'long-' * 20}name.example.test/"}}
     (problem,) = checks.schema(crd(spec))(KubeObject.parse(json.dumps(body).encode()))
@@ -233,14 +233,14 @@ def of_spec(schema: str) -> checks.Check:
     return checks.schema({"spec": {"versions": [{"name": "v1", "schema": {"openAPIV3Schema": root}}]}})
 
 
-def test_a_crd_from_pyyaml() -> None:
+def test_crd_from_pyyaml_is_normalized() -> None:
     """When a CRD has keywords without a value, or dates that PyYAML has made, it should check as the stored one does."""
     check = of_spec("{required: , properties: {default: {type: string, pattern: , default: 2024-01-01}}}")
     assert (fields(check, {}), fields(check, {"default": 1})) == ([], ["spec.default"])
 
 
 @pytest.mark.parametrize("schema", ["required: a", "maximum: '5'", "properties: [a]", "pattern: [a-z]"])
-def test_a_keyword_of_the_wrong_type(schema: str) -> None:
-    """When a keyword has a value that the server would refuse, it should blame the schema and not the objects."""
+def test_keyword_of_the_wrong_type_is_rejected(schema: str) -> None:
+    """When a schema keyword has the wrong type, it should reject the schema instead of the objects."""
     with pytest.raises(ValueError, match="of the schema at spec must be"):
         of_spec(schema)

@@ -39,7 +39,8 @@ def found(check: checks.FieldCheck, spec: object) -> list[tuple[str, str]]:
         ('["spec"].a', ("spec", "a")),
     ],
 )
-def test_path(text, steps):
+def test_field_path_is_parsed_into_steps(text, steps):
+    """When a field path has dots, wildcards or quoted names, it should be parsed into its steps."""
     assert checks.duration(text).steps == steps
 
 
@@ -65,7 +66,8 @@ def test_path(text, steps):
         "spec.'a'",
     ],
 )
-def test_path_that_cannot_be_read(text):
+def test_malformed_field_path_is_rejected(text):
+    """When a field path is malformed, it should raise ValueError."""
     with pytest.raises(ValueError, match="not a valid field path"):
         checks.duration(text)
 
@@ -94,11 +96,13 @@ def test_path_that_cannot_be_read(text):
         ("spec.waits[*]", {"waits": ["1s", "1", None]}, [("spec.waits[1]", '"1"')]),
     ],
 )
-def test_duration_at_a_path(path, spec, problems):
+def test_invalid_duration_is_reported_with_its_path(path, spec, problems):
+    """When a path selects invalid durations, it should report each with its path and value."""
     assert found(checks.duration(path), spec) == problems
 
 
-def test_null_where_it_is_not_allowed():
+def test_null_is_rejected_unless_nullable():
+    """When `nullable` is False, it should reject null but accept an absent field."""
     check = checks.duration("spec.drainTimeout", nullable=False)
     assert found(check, {"drainTimeout": None}) == [("spec.drainTimeout", "null")]
     assert found(check, {}) == []
@@ -120,17 +124,20 @@ SIZES = [checks.quantity("spec.size"), checks.quantity("spec.limits[*]"), checks
         ({"limits": {"cpu": ""}, "drainTimeout": "x"}, [("spec.limits.cpu", '""'), ("spec.drainTimeout", '"x"')]),
     ],
 )
-def test_quantities_that_a_schema_pattern_lets_through(spec, problems):
+def test_invalid_quantity_is_found_by_both_paths(spec, problems):
+    """When a quantity is invalid, it should be rejected by both the check and the fast path."""
     assert [one for check in SIZES for one in found(check, spec)] == problems
     assert Projection((c.steps, c.judge) for c in SIZES).passes(obj(spec).raw) is not bool(problems)
 
 
 @pytest.mark.parametrize("text", [b"9007199254740993", b"2147483648", b"-0.0", b"1e400", b"1.000000009e+09"])
 def test_value_is_shown_exactly_as_it_was_sent(text):
+    """When an invalid value is a number, it should be reported with its original digits."""
     assert found(checks.duration("spec.d"), b'{"d":%b}' % text) == [("spec.d", text.decode())]
 
 
 def test_values_stay_short_and_printable():
+    """When an invalid value is huge or unprintable, it should be truncated and escaped."""
     huge = obj({"d": "x" * (2 << 20)})
     number = obj(b'{"d":%b}' % (b"1" * 5000))
     odd = obj({"d": "\u202e\x00\n\U0001f600"})
@@ -142,12 +149,14 @@ def test_values_stay_short_and_printable():
 
 
 def test_field_checks_compare_by_what_they_check():
+    """When a check is compared with another, it should be equal only if the path and rule are the same."""
     assert checks.duration("spec.a") == checks.duration("spec.a")
     assert checks.duration("spec.a") != checks.duration("spec.b")
     assert checks.duration("spec.a") != checks.timestamp("spec.a")
 
 
-def test_a_rule_of_ones_own():
+def test_custom_rule_reports_its_reason():
+    """When a custom rule rejects a value, it should report the rule's reason and the expected value."""
     check = checks.FieldCheck("spec.mode", lambda raw: None if raw == b'"Auto"' else "no mode", "Auto")
     assert [str(problem) for problem in check(obj({"mode": "x"}))] == ['spec.mode is "x": no mode (expected: Auto)']
 
@@ -181,8 +190,8 @@ values = st.recursive(
 
 
 @given(some_checks, values, values)
-def test_the_compiled_pass_never_calls_a_bad_object_good(all_checks, spec, status):
-    """When any check finds a problem, the one pass over the bytes should not let the object through."""
+def test_fast_path_never_accepts_an_invalid_object(all_checks, spec, status):
+    """When any check finds a problem in an object, it should not pass the fast path."""
     raw = json.dumps({"metadata": {"name": "a", "x": "1"}, "spec": spec, "status": status}).encode()
     one = KubeObject.parse(raw)
     bad = any(list(check(one)) for check in all_checks)
@@ -190,8 +199,8 @@ def test_the_compiled_pass_never_calls_a_bad_object_good(all_checks, spec, statu
     assert not (bad and projection.passes(raw))
 
 
-def test_the_compiled_pass_lets_good_objects_through():
-    """When all fields are fine or absent, it should not send the object the slow way."""
+def test_fast_path_accepts_valid_objects():
+    """When all checked fields of an object are valid or absent, it should pass the fast path."""
     some = [
         checks.duration("spec.a"),
         checks.duration("spec.b.c"),
@@ -212,7 +221,8 @@ def test_the_compiled_pass_lets_good_objects_through():
     assert projection.passes(b'{"metadata":{"name":"a"}}')
 
 
-def test_what_is_remembered_stays_bounded():
+def test_cache_of_accepted_values_is_bounded():
+    """When many different values are accepted, it should limit the number and size of those that it caches."""
     projection = Projection([(("spec", "a"), lambda raw: None)])
     for i in range(1000):
         assert projection.passes(b'{"spec":{"a":%d}}' % i)
@@ -239,8 +249,8 @@ def test_what_is_remembered_stays_bounded():
         {"a": 1, "b": 2, "c": {"d": 2}},
     ],
 )
-def test_values_that_were_fine_together_are_no_pass_for_others(spec: dict[str, Any]):
-    """When values were accepted together, it should refuse the same ones at other places, as if it had seen none."""
+def test_cached_values_are_not_accepted_at_other_paths(spec: dict[str, Any]):
+    """When values were accepted at some paths, it should still reject them at paths where they are invalid."""
     rules = {("a",): b"1", ("b",): b"2", ("c", "d"): b"1"}
     projection = Projection(
         (steps, lambda raw, good=good: None if raw == good else "bad") for steps, good in rules.items()
@@ -252,8 +262,8 @@ def test_values_that_were_fine_together_are_no_pass_for_others(spec: dict[str, A
 
 
 @pytest.mark.parametrize("key", ['a"b', "a\\b", "a\nb", "é", "a.b", "*", "'"], ids=ascii)
-async def test_any_key_may_stand_in_a_path(key):
-    """When a key has quotes or anything else in it, a check of its value should work as any other."""
+async def test_path_can_contain_any_key(key):
+    """When a key contains quotes or other special characters, it should still have its value checked."""
     path = f"spec.limits[{json.dumps(key, ensure_ascii=False)}]".replace("\\n", "\n")
     judges = [checks.duration(path), checks.duration("spec.limits.plain")]
     assert judges[0].steps[-1] == key
@@ -263,7 +273,8 @@ async def test_any_key_may_stand_in_a_path(key):
     assert [*source.quarantine] == ["team-a/bad"]
 
 
-def test_a_timestamp_names_its_type():
+def test_go_type_selects_the_timestamp_format():
+    """When `go_type` is given, it should validate by that Go type, and reject an unknown type."""
     stored = {"t": "2030-01-31T12:00:00Z"}
     assert found(checks.timestamp("spec.t"), stored) == []
     (problem,) = checks.timestamp("spec.t", go_type="MicroTime")(obj(stored))
@@ -278,7 +289,7 @@ FEW = 3
 @given(
     st.lists(st.sampled_from([b"{}", b'{"other":1}', b'{"refesh":1}', b'{"refresh":null}', b"no JSON"]), max_size=20)
 )
-def test_a_path_looks_misspelt(specs: list[bytes]):
+def test_path_with_a_similar_field_counts_as_misspelled(specs: list[bytes]):
     """When no object has a field, and one of the first has a similar name there, the path should count as misspelt."""
     misspelt = MisspeltPaths([checks.duration("spec.refresh"), checks.duration("spec.nothing.like.it")])
     for spec in specs:

@@ -33,27 +33,30 @@ def parsed(text: str) -> int | None:
         return None
 
 
-def test_table_is_whole():
+def test_go_duration_table_is_complete():
+    """When the table of Go's results is loaded, it should have all its valid and invalid durations."""
     assert len(TABLE) == 338
     assert sum(row["ok"] for row in TABLE) == 157
 
 
 @pytest.mark.parametrize("row", TABLE, ids=lambda row: ascii(row["input"])[:40])
 def test_duration_agrees_with_go(row):
-    """When Go's own ParseDuration was asked, it should say the same, to the nanosecond."""
+    """When a duration is parsed, it should match the recorded result of Go's ParseDuration to the nanosecond."""
     assert parsed(row["input"]) == row["ns"]
     assert (formats.duration_problem(row["input"]) is None) == row["ok"]
 
 
 @pytest.mark.parametrize("text", ["0", "300ms", "-1.5h", "+5s", "1h30m", ".5s", "5.s", "1µs", "1μs"])
-def test_duration_accepts(text):
+def test_valid_duration_is_accepted(text):
+    """When a string is a Go duration, it should be accepted."""
     assert formats.duration_rule(json.dumps(text).encode()) is None
 
 
 @pytest.mark.parametrize(
     "raw", ['""', '"1"', '"1d"', '"1 h"', '"h"', '".s"', '"1e3s"', '"１m"', "1", "true", "[]", "{}", "null"]
 )
-def test_duration_refuses(raw):
+def test_invalid_duration_is_rejected(raw):
+    """When a JSON value is not a Go duration string, it should be rejected."""
     assert formats.duration_rule(raw.encode())
 
 
@@ -62,6 +65,7 @@ terms = st.tuples(st.integers(0, 10**6), st.text("0123456789", max_size=9), st.s
 
 @given(st.sampled_from(["", "-", "+"]), st.lists(terms, min_size=1, max_size=5))
 def test_duration_arithmetic_is_exact_to_the_rounding_of_each_term(sign, parts):
+    """When a duration has fractional terms, it should be accurate to one nanosecond per term."""
     text = sign + "".join(f"{whole}.{fraction}{unit}" for whole, fraction, unit in parts)
     exact = sum(Fraction(f"{whole}.{fraction or 0}") * NANOSECONDS[unit] for whole, fraction, unit in parts)
     try:
@@ -75,6 +79,7 @@ def test_duration_arithmetic_is_exact_to_the_rounding_of_each_term(sign, parts):
 
 @given(st.text(st.sampled_from("0123456789.+-hmsnuµμ dK\n\x00１e"), max_size=12))
 def test_duration_grammar_agrees_with_a_slow_reference(text):
+    """When a random string is parsed, it should be accepted exactly if it matches the reference grammar."""
     one = r"(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:ns|us|µs|μs|ms|h|m|s)"
     good = re.fullmatch(rf"[+-]?(?:0|(?:{one})+)", text)
     assert (parsed(text) is not None) == bool(good)
@@ -109,7 +114,8 @@ def test_duration_grammar_agrees_with_a_slow_reference(text):
         "9223372036854775808",
     ],
 )
-def test_quantity_accepts(text):
+def test_valid_quantity_is_accepted(text):
+    """When a string is a Kubernetes quantity, it should be accepted."""
     assert formats.quantity_problem(text) is None
     assert formats.quantity_rule(json.dumps(text).encode()) is None
 
@@ -135,7 +141,8 @@ def test_quantity_accepts(text):
         ],
     ],
 )
-def test_quantity_refuses(text):
+def test_invalid_quantity_is_rejected(text):
+    """When a string is not a Kubernetes quantity, it should be rejected."""
     assert formats.quantity_problem(text)
 
 
@@ -161,12 +168,14 @@ def test_quantity_without_digits_is_zero_to_go(text):
         ('"\xff"', False),
     ],
 )
-def test_quantity_in_json(raw, good):
+def test_json_quantity_follows_the_go_decoder(raw, good):
+    """When a quantity is given as JSON, it should accept numbers and padded strings, but not escapes or other types."""
     assert (formats.quantity_rule(raw.encode("latin-1")) is None) is good
 
 
 @given(st.text(st.sampled_from("0123456789.+-eEinumkKMGTP x"), max_size=8))
 def test_every_quantity_of_the_published_pattern_is_accepted(text):
+    """When a string starts with a number, it should be accepted exactly if it matches the quantity pattern."""
     pattern = r"(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?[0-9]+))?"
     if re.fullmatch(pattern, text):
         assert formats.quantity_problem(text) is None
@@ -196,7 +205,8 @@ def test_every_quantity_of_the_published_pattern_is_accepted(text):
     ],
     ids=lambda value: str(value)[:12],
 )
-def test_int_or_string(raw, good):
+def test_int_or_string_accepts_only_int32_and_strings(raw, good):
+    """When a value is validated as an IntOrString, it should pass only if it is a 32-bit integer or a string."""
     assert (formats.int_or_string_rule(raw.encode()) is None) is good
 
 
@@ -228,13 +238,15 @@ def test_int_or_string(raw, good):
         ("2026-11-29", False),
     ],
 )
-def test_timestamp(text, good):
+def test_timestamp_follows_the_go_parser(text, good):
+    """When a timestamp is validated, it should be accepted exactly if Go can parse it."""
     assert (formats.time_problem(text) is None) is good
     assert (formats.time_rule(json.dumps(text).encode()) is None) is good
 
 
 @given(st.datetimes(timezones=st.timezones()))
 def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
+    """When `isoformat` writes a time with an offset in whole minutes, it should be accepted."""
     text = moment.isoformat()
     if re.search(r"[+-]\d\d:\d\d$", text):  # offsets with seconds, of the time before time zones, are not RFC 3339
         assert formats.time_problem(text) is None
@@ -242,15 +254,17 @@ def test_every_time_that_python_writes_is_a_timestamp(moment: datetime):
 
 @given(st.binary(max_size=30))
 def test_rules_never_raise(raw):
+    """When a rule is given arbitrary bytes, it should return None or a short reason."""
     for rule in (formats.duration_rule, formats.quantity_rule, formats.int_or_string_rule, formats.time_rule):
         reason = rule(raw)
         assert reason is None or (reason and len(reason) < 500)
 
 
 @pytest.mark.parametrize("kind", ["quantity", "time", "micro_time"])
-def test_what_the_server_says(kind):
-    """When real API servers (1.20 for quantities and MicroTime, 1.36 for Time) were asked about generated texts, they gave these
-    answers; the rule should give the same."""
+def test_rules_agree_with_recorded_server_responses(kind):
+    """When a rule validates generated strings, it should agree with the recorded responses of real API servers (1.20
+    for quantities and MicroTime, 1.36 for Time).
+    """
     said = json.loads((DATA / "server_formats.json").read_text())[kind]
     rule = {"quantity": formats.quantity_rule, "time": formats.time_rule, "micro_time": formats.micro_time_rule}[kind]
     assert [text for text in said["accepted"] if rule(json.dumps(text).encode())] == []

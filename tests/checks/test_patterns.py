@@ -1,4 +1,4 @@
-"""Patterns that `re` may never finish, searched as Go does."""
+"""Matching regular expressions without exponential backtracking, as Go does."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ TEXTS = ["".join(letters) for length in range(6) for letters in product("ab.-", 
         r"^([\D]b)+a?",
     ],
 )
-def test_as_python_finds_it(pattern: str) -> None:
-    """When a text is short, the places reached should say what `re` says, for every text of a few letters."""
+def test_matcher_agrees_with_re(pattern: str) -> None:
+    """When the matcher searches any string of a few letters, it should agree with `re`."""
     python = re.compile(pattern, re.ASCII)
     step = compiled(python)
     assert step is not None
@@ -34,16 +34,16 @@ def test_as_python_finds_it(pattern: str) -> None:
         assert bool(step(text, set(range(len(text) + 1)))) is (python.search(text) is not None), text
 
 
-def test_many_ways_to_match() -> None:
-    """When there are 2 to the power of 253 ways to match a name, and none does, it should still come to an end."""
+def test_matcher_avoids_exponential_backtracking() -> None:
+    """When backtracking would try 2**253 ways to match a name, it should still finish."""
     name = re.compile(r"^([-a-zA-Z0-9_]+[.]?)+\Z", re.ASCII)
     assert found(name, "a" * 253)
     assert not found(name, "a" * 252 + "/")
 
 
 @pytest.mark.parametrize("pattern", [r"^a+\Z", r"(?i)(a)+", r"(a\b)+", r"(?i:a)(b)+"])
-def test_what_is_left_to_python(pattern: str) -> None:
-    """When nothing can explode, or the pattern has something rare, `re` should search it."""
+def test_simple_or_unsupported_pattern_falls_back_to_re(pattern: str) -> None:
+    """When a pattern has no repeated group or uses an unsupported feature, it should be searched with `re`."""
     assert compiled(re.compile(pattern, re.ASCII)) is None
     assert found(re.compile(pattern, re.ASCII), "aaaaaaaaaaaaaaab") is (
         re.search(pattern, "aaaaaaaaaaaaaaab") is not None

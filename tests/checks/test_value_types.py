@@ -34,8 +34,8 @@ def problems(check: checks.FieldCheck, spec: object) -> list:
         ),
     ],
 )
-def test_types(name, good, bad):
-    """When a field must have a type, it should take what Go's decoder takes for it, and null."""
+def test_of_type_follows_the_go_decoder(name, good, bad):
+    """When a field must have a type, it should accept null and the values that Go's decoder accepts."""
     check = checks.of_type("spec.a[*]", name)
     assert problems(check, {"a": [*good, None]}) == []
     assert [one.path[-1] for one in problems(check, {"a": bad})] == [*range(len(bad))]
@@ -51,8 +51,8 @@ def test_types(name, good, bad):
         (checks.of_type("spec.a", "enum", allow=["Always", "Never"]), ("string",)),
     ],
 )
-def test_allowed_words(check, types):
-    """When a word is allowed, it should pass in that spelling alone, and be named among what is expected."""
+def test_allowed_string_is_case_sensitive(check, types):
+    """When a string is in `allow`, it should pass only in that spelling, and be listed in `expected`."""
     assert problems(check, {"a": "Never"}) == []
     (problem,) = problems(pickle.loads(pickle.dumps(check)), {"a": "never"})
     assert '"Never"' in problem.expected
@@ -68,14 +68,14 @@ def test_allowed_words(check, types):
         ({"name": "enum", "allow": [1]}, TypeError, "list of strings"),
     ],
 )
-def test_wrong_arguments(arguments, error, says):
-    """When a check cannot work, the error should say what to write."""
+def test_of_type_rejects_invalid_arguments(arguments, error, says):
+    """When an argument is invalid, it should raise an error that says what to write instead."""
     with pytest.raises(error, match=says):
         checks.of_type("spec.a", **arguments)
 
 
-def test_a_required_field():
-    """When a field is required, it should be missed in each parent that is there, and in no other."""
+def test_required_field_is_reported_only_if_its_parent_exists():
+    """When a required field is missing, it should be reported only where its parent exists."""
     check = checks.FieldCheck("spec.a[*].b", lambda _: None, "a value", required=True)
     assert [one.path for one in problems(check, {"a": [{"b": 1}, {}, None]})] == [("spec", "a", 1, "b")]
     assert problems(check, {}) == []
@@ -90,7 +90,7 @@ def test_a_required_field():
         (["1Gi"], ""),
     ],
 )
-def test_a_path_without_its_lists(claims, meant):
+def test_path_through_a_list_suggests_a_wildcard(claims, meant):
     """When a path goes through a list of objects, it should suggest the path with [*], and no command that replaces the list."""
     (problem,) = problems(checks.quantity("spec.claims.disks.size"), {"claims": claims})
     assert problem.no_command.rpartition(" ")[2] == meant

@@ -42,7 +42,7 @@ def written(draw: st.DrawFn, value: Any) -> str:
 
 @pytest.mark.long
 @given(st.data(), st.dictionaries(TEXT, VALUES, max_size=5), SPACE)
-def test_members_of_valid_json(data: st.DataObject, value: dict[str, Any], around: str) -> None:
+def test_object_fields_agree_with_a_json_parser(data: st.DataObject, value: dict[str, Any], around: str) -> None:
     """When an object is valid JSON, its members should be those of a real parser."""
     text = around + data.draw(written(value)) + around
     assert {name: json.loads(bytes(raw)) for name, raw in members(text.encode()).items()} == value
@@ -50,14 +50,14 @@ def test_members_of_valid_json(data: st.DataObject, value: dict[str, Any], aroun
 
 @pytest.mark.long
 @given(st.data(), st.lists(VALUES, max_size=5), SPACE)
-def test_elements_of_valid_json(data: st.DataObject, value: list[Any], around: str) -> None:
+def test_list_elements_agree_with_a_json_parser(data: st.DataObject, value: list[Any], around: str) -> None:
     """When a list is valid JSON, its elements should be those of a real parser."""
     text = around + data.draw(written(value)) + around
     assert [json.loads(bytes(raw)) for raw in elements(text.encode())] == value
 
 
 @given(st.binary(max_size=60) | st.text(alphabet='{}[],:"\\a1 ', max_size=30).map(str.encode))
-def test_any_bytes(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_scan_error(data: bytes) -> None:
     """When the bytes are anything at all, it should return or raise ScanError, and nothing else."""
     for look in (members, elements):
         try:
@@ -67,7 +67,7 @@ def test_any_bytes(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("make", [bytes, bytearray, memoryview])
-def test_kinds_of_buffers(make: Any) -> None:
+def test_all_buffer_types_give_the_same_elements(make: Any) -> None:
     """When the data come as any kind of buffer, it should give views that agree."""
     assert [bytes(one) for one in elements(make(b'[1, {"a": [2]}, "]"]'))] == [b"1", b'{"a": [2]}', b'"]"']
 
@@ -90,8 +90,8 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize("value", HOSTILE.values(), ids=HOSTILE)
-def test_neighbours_of_hostile_values(value: bytes) -> None:
-    """When one value is no valid JSON, it should come out as it is, and its neighbours with it."""
+def test_invalid_value_does_not_affect_its_neighbours(value: bytes) -> None:
+    """When one value is not valid JSON, it should return that value and its neighbours unchanged."""
     assert [bytes(one) for one in elements(b"[1," + value + b",3]")] == [b"1", value, b"3"]
     found = members(b'{"a":1,"b":' + value + b',"c":3}')
     assert {name: bytes(one) for name, one in found.items()} == {"a": b"1", "b": value, "c": b"3"}
@@ -123,8 +123,8 @@ def test_neighbours_of_hostile_values(value: bytes) -> None:
         (members, b'{"a'),
     ],
 )
-def test_refused(look: Any, data: bytes) -> None:
-    """When the brackets do not match, or this is something else, it should say so."""
+def test_malformed_container_is_rejected(look: Any, data: bytes) -> None:
+    """When the brackets do not match or the JSON type is wrong, it should raise ScanError."""
     with pytest.raises(ScanError):
         look(data)
 
@@ -141,14 +141,14 @@ def test_refused(look: Any, data: bytes) -> None:
         (b'{"a":}', {"a": b""}),
     ],
 )
-def test_names(data: bytes, expected: dict[str, bytes]) -> None:
+def test_field_names_are_unescaped_and_the_last_duplicate_wins(data: bytes, expected: dict[str, bytes]) -> None:
     """When a name is unusual, it should be read as a parser reads it, and the last of two should count."""
     assert {name: bytes(raw) for name, raw in members(data).items()} == expected
 
 
 @pytest.mark.parametrize("closed", [True, False])
-def test_long_strings(closed: bool) -> None:
-    """When a string has a million escapes, it should take memory and time in proportion to it and not many times more."""
+def test_long_string_needs_bounded_memory(closed: bool) -> None:
+    """When a string has a million escapes, it should need less than three times its size in memory."""
     data = b'["' + b"\\n" * 1_000_000 + (b'"]' if closed else b"")
     tracemalloc.start()
     try:  # quadratic work would take hours
@@ -162,7 +162,7 @@ def test_long_strings(closed: bool) -> None:
         tracemalloc.stop()
 
 
-def test_views_pin_no_copy() -> None:
+def test_elements_are_views_of_the_input() -> None:
     """When a page is scanned, its elements should be views of it, not copies."""
     page = bytearray(b'[{"a":1},{"b":2}]')
     first, _ = elements(page)
@@ -182,7 +182,7 @@ TRICKY = st.text('{}[]"\\', max_size=4)
 @given(
     st.recursive(TRICKY, lambda one: st.lists(one, max_size=2) | st.dictionaries(TRICKY, one, max_size=2), max_leaves=8)
 )
-def test_any_depth(value: object) -> None:
+def test_depth_ignores_brackets_in_strings(value: object) -> None:
     """When strings are full of brackets, quotes and backslashes, the depth should be exactly that of the value."""
     text, depth = json.dumps([value]).encode(), depth_of([value])
     assert brackets.deeper_than(depth - 1, text)

@@ -52,13 +52,13 @@ def _parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize("text", READ)
-def test_values(text: str) -> None:
+def test_ambiguous_values_are_read_as_kubectl_does(text: str) -> None:
     """When YAML readers disagree about a value, it should be what kubectl makes of it."""
     assert json.dumps(kube_yaml.load(f"v: {text}")["v"]) == json.dumps(READ[text])
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_refusals(case: str) -> None:
+def test_error_names_the_line_without_quoting_it(case: str) -> None:
     """When a file cannot be read, it should name the line and quote nothing."""
     with pytest.raises(ValueError, match=r"^line 2, column") as raised:
         kube_yaml.load(f"a: 1\nv: {REFUSED[case]}")
@@ -67,12 +67,12 @@ def test_refusals(case: str) -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("text", ["---\r\n# none\r\n---\r\na: 😀\r\n---\r\n{}\r\n", '{\n\t"a": "\\ud83d\\ude00"}\n{}'])
-def test_files(text: str, encoding: str) -> None:
+def test_load_all_skips_empty_documents_in_any_encoding(text: str, encoding: str) -> None:
     """When a file has several documents, in any encoding that kubectl takes, it should give those that are not empty."""
     assert kube_yaml.load_all(text.encode(encoding)) == [{"a": "😀"}, {}]
 
 
-def test_dump() -> None:
+def test_dump_quotes_ambiguous_strings() -> None:
     """When a string looks like something else to either reader, it should be written in quotes."""
     document = {word: word for word in ("y", "1e3", "089", "0o7", "=", "<<", "12:30", "2024-01-01", ".inf", "")}
     text = kube_yaml.dump(document)

@@ -98,14 +98,14 @@ def canonical(value: object) -> str:
 
 
 @pytest.mark.parametrize("text", FILES)
-def test_files(text: str) -> None:
+def test_manifests_are_read_as_kubectl_does(text: str) -> None:
     """When a file is passed as a string or as bytes, it should return the objects that kubectl sends."""
     for content in (text, text.encode(), text.removeprefix("\ufeff").encode("utf-16")):
         assert canonical(load_manifests(content)) == canonical(FILES[text])
 
 
 @pytest.mark.parametrize("case", INVALID)
-def test_invalid_files(case: str) -> None:
+def test_error_gives_the_position_without_the_content(case: str) -> None:
     """When a file is invalid, it should give the position, and quote nothing in the error or its traceback."""
     text, message = INVALID[case]
     with pytest.raises(ValueError, match=f"^{message}") as raised:
@@ -115,7 +115,7 @@ def test_invalid_files(case: str) -> None:
     assert "@" not in str(raised.value)
 
 
-def test_lone_surrogate() -> None:
+def test_lone_surrogate_is_reported_by_position() -> None:
     """When the text cannot be encoded, it should not raise the UnicodeEncodeError that contains all of it."""
     with pytest.raises(ValueError, match=r"^line 3, column 7: "):
         load_manifests(f"{YAML}spec: \udce9")
@@ -128,7 +128,7 @@ def test_aliases_are_copies() -> None:
     assert first["selector"] == second["labels"] == {"app": "a"}
 
 
-def test_many_small_alias_bombs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alias_limit_applies_across_documents(monkeypatch: pytest.MonkeyPatch) -> None:
     """When each document stays below the limit for aliases but their sum does not, it should raise."""
     monkeypatch.setattr(kube_yaml, "MAX_ALIASED", 2000)
     document = f"{YAML}a: &a [{'1,' * 30}]\nb: [{'*a,' * 30}]\n---\n"
@@ -146,13 +146,13 @@ def test_many_small_alias_bombs(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
     ids=["aliases", "JSON", "JSON beyond the recursion limit"],
 )
-def test_deep_nesting(text: str) -> None:
+def test_deep_nesting_raises_value_error(text: str) -> None:
     """When values are nested too deeply, it should raise ValueError and not RecursionError."""
     with pytest.raises(ValueError, match=r"^line 1\b.* nested more than 200 levels deep"):
         load_manifests(text)
 
 
-def test_a_path() -> None:
+def test_path_argument_is_rejected_with_a_hint() -> None:
     """When it is given a path instead of a file's content, it should say how to read the file."""
     with pytest.raises(TypeError, match=r"text must be str or bytes, not \w+Path; .*read_bytes"):
         load_manifests(Path("site.yaml"))

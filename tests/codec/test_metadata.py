@@ -37,21 +37,21 @@ HEADS = [
 
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
-def test_salvage_head(meta: bytes, head: Head) -> None:
+def test_tolerant_reader_recovers_the_valid_identity_fields(meta: bytes, head: Head) -> None:
     """When metadata are broken, it should read what can be read, and give no name where the key would be wrong."""
     assert metadata.read_head_tolerant(b'{"metadata":' + meta + b',"spec":NaN}') == head
 
 
 @pytest.mark.parametrize(("meta", "head"), HEADS)
-def test_read_head_agrees(meta: bytes, head: Head) -> None:
-    """When the fast reading gives a head at all, it should be the careful one's."""
+def test_fast_reader_agrees_with_the_tolerant_reader(meta: bytes, head: Head) -> None:
+    """When the fast metadata reader returns a result, it should equal that of the tolerant reader."""
     fast = metadata.read_head(b'{"metadata":' + meta + b"}")
     assert fast is None or fast == head
 
 
 @pytest.mark.parametrize("raw", [b"", b"null", b"7", b"[]", b"{}", b'{"metadata":', b"NaN", b'{"spec":{}}'])
-def test_no_head(raw: bytes) -> None:
-    """When there are no metadata, there should be an empty head and no error."""
+def test_missing_metadata_reads_as_empty(raw: bytes) -> None:
+    """When an object has no metadata, it should return empty values and not raise."""
     assert metadata.read_head(raw) is None
     assert metadata.read_head_tolerant(raw) == Head()
     assert metadata.read_metadata(raw) == ObjectMeta()
@@ -108,15 +108,15 @@ def _as_tuples(meta: ObjectMeta) -> tuple[Any, ...]:
     ],
     ids=lambda value: json.dumps(value, default=str),
 )
-def test_metadata(change: dict[str, Any], expected: dict[str, Any]) -> None:
-    """When members of the metadata have a wrong type, they should read as empty and the others as they are."""
+def test_metadata_field_of_the_wrong_type_reads_as_empty(change: dict[str, Any], expected: dict[str, Any]) -> None:
+    """When a metadata field has the wrong type, it should read as empty without affecting the other fields."""
     raw = json.dumps({"metadata": META | change}).encode()
     fields = dict(zip(ObjectMeta.__struct_fields__, _as_tuples(PARSED_META), strict=True)) | expected
     assert _as_tuples(metadata.read_metadata(raw)) == tuple(fields.values())
 
 
-def test_metadata_beside_a_hostile_annotation() -> None:
-    """When one annotation is no JSON, it should cost the annotations and not the finalizers."""
+def test_invalid_annotation_does_not_affect_other_metadata() -> None:
+    """When an annotation is not valid JSON, it should drop the annotations but keep the finalizers and labels."""
     raw = b'{"metadata":{"annotations":{"a":"\\ud800"},"finalizers":["x"],"labels":{"a":"b"},"generation":2}}'
     meta = metadata.read_metadata(raw)
     assert (list(meta.finalizers), meta.labels, meta.annotations, meta.generation) == (["x"], {"a": "b"}, {}, 2)

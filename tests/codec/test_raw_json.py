@@ -73,8 +73,10 @@ def page(*items: bytes) -> bytes:
         (b'{"kind":"L","x":NaN}', "L", "", "", None),
     ],
 )
-def test_split_list(body: bytes, kind: str, version: str, token: str, items: list[bytes] | None) -> None:
-    """When a list answer is split, it should give its head and its items' bytes, whichever way it was split."""
+def test_split_list_returns_list_metadata_and_raw_items(
+    body: bytes, kind: str, version: str, token: str, items: list[bytes] | None
+) -> None:
+    """When a list response is split, it should return its kind, resourceVersion, continue token and raw items."""
     for data in (body, bytearray(body)):
         got = raw_json.split_list(data)
         assert (got.kind, got.resource_version, got.continue_token) == (kind, version, token)
@@ -85,15 +87,15 @@ def test_split_list(body: bytes, kind: str, version: str, token: str, items: lis
     "body",
     [b"", b"null", b"[]", b"[1]", b'"x"', b"<html></html>", b'{"items":[', b'{"items":[{]}', b'{"items":{}}', b"{}x"],
 )
-def test_no_list(body: bytes) -> None:
-    """When the body is no JSON object or breaks off, it should be refused, without quoting what may be an object."""
+def test_malformed_list_response_is_rejected(body: bytes) -> None:
+    """When a list response is truncated or is not a JSON object with a list of items, it should raise WireError."""
     with pytest.raises(WireError, match="the answer is no JSON list"):
         raw_json.split_list(body)
 
 
 @SPECS
-def test_neighbours_in_a_list(spec: bytes) -> None:
-    """When one item of a page is hostile, its neighbours should come out as they are, and so should it."""
+def test_malformed_item_does_not_affect_its_neighbours(spec: bytes) -> None:
+    """When one item of a list is malformed, it should return all items unchanged."""
     items = [obj("a"), obj("bad", spec), obj("c")]
     got = raw_json.split_list(page(*items)).items
     assert got is not None
@@ -117,8 +119,8 @@ ANY_VALUE = st.recursive(
 
 
 @given(st.lists(ANY_VALUE, max_size=4), st.integers(0, 4))
-def test_any_page(values: list[bytes], at: int) -> None:
-    """When several items of a page are hostile, every one should still stand where it stood."""
+def test_malformed_items_keep_their_positions(values: list[bytes], at: int) -> None:
+    """When several items of a list are malformed, it should return all items in their order."""
     values = [*values[:at], b'{"metadata":{"name":"good"}}', *values[at:]]
     got = raw_json.split_list(page(*values)).items
     assert got is not None
@@ -129,8 +131,8 @@ def test_any_page(values: list[bytes], at: int) -> None:
 
 
 @SPECS
-def test_hostile_event(spec: bytes) -> None:
-    """When the object of an event is hostile, its type and its bytes should come out."""
+def test_event_with_a_malformed_object_is_split(spec: bytes) -> None:
+    """When the object of a watch event is malformed, it should still return the event's type and the raw object."""
     kind, raw = raw_json.split_event(b'{"type":"MODIFIED","object":' + obj("bad", spec) + b"}")
     assert (kind, bytes(raw)) == ("MODIFIED", obj("bad", spec))
 
@@ -144,7 +146,7 @@ def test_hostile_event(spec: bytes) -> None:
         (b'{"type":"ADDED","object":NaN}', "ADDED", b"NaN"),
     ],
 )
-def test_split_event(line: bytes, kind: str, raw: bytes) -> None:
+def test_split_event_returns_the_type_and_the_object(line: bytes, kind: str, raw: bytes) -> None:
     """When a line is an event, it should give type and object."""
     got = raw_json.split_event(line)
     assert (got[0], bytes(got[1])) == (kind, raw)
@@ -165,8 +167,8 @@ OBJECT = b'{"metadata":{"name":"a"}}'
         (b'{"type":"ADDED","object":null}', None),
     ],
 )
-def test_split_event_fast(line: bytes, guess: bytes | None) -> None:
-    """When a line looks as the API server writes it, its object should be cut out; of any other nothing is guessed."""
+def test_fast_split_handles_only_the_server_layout(line: bytes, guess: bytes | None) -> None:
+    """When a watch event has the API server's exact layout, it should return the object, and otherwise None."""
     around = b"}}\n" + line + b"}}\n"
     assert raw_json.split_event_fast(line, 0, len(line)) == guess
     assert raw_json.split_event_fast(around, 3, 3 + len(line)) == guess
@@ -188,8 +190,8 @@ PIECES = [
 
 
 @given(st.sampled_from(PIECES[:2]), st.lists(st.sampled_from(PIECES), max_size=6))
-def test_any_guess(opening: bytes, pieces: list[bytes]) -> None:
-    """When a guessed object can be read, it should be what splitting the line gives."""
+def test_fast_split_agrees_with_the_full_split(opening: bytes, pieces: list[bytes]) -> None:
+    """When the fast path returns a readable object, it should equal the result of `split_event`."""
     line = b"".join((opening, *pieces))
     guess = raw_json.split_event_fast(line, 0, len(line))
     if guess is not None and metadata.read_head(guess) is not None:
@@ -212,8 +214,8 @@ def test_any_guess(opening: bytes, pieces: list[bytes]) -> None:
         b"[]",
     ],
 )
-def test_no_event(line: bytes) -> None:
-    """When a line is no event, it should be refused, without quoting what may be an object."""
+def test_malformed_event_is_rejected_without_quoting_it(line: bytes) -> None:
+    """When a line is not a watch event, it should be rejected without quoting its content."""
     with pytest.raises(WireError, match="a line of the watch") as caught:
         raw_json.split_event(line)
     assert "hunter2" not in str(caught.value)
@@ -234,15 +236,15 @@ def test_no_event(line: bytes) -> None:
     ],
     ids=["ASCII", "UTF-8", "invalid UTF-8", "NaN", "lone surrogate", "deep"],
 )
-def test_problems_of_text(raw: bytes, text: str | None, strict: str | None) -> None:
-    """When bytes are no JSON text, it should say why."""
+def test_invalid_json_is_explained(raw: bytes, text: str | None, strict: str | None) -> None:
+    """When bytes are not valid UTF-8 or JSON, it should give the reason."""
     assert raw_json.text_problem(raw) == text
     assert (raw_json.json_problem(raw) or "").startswith(strict or "")
     assert (raw_json.json_problem(raw) is None) == (strict is None)
 
 
 @SPECS
-def test_decoding_hostile_bytes(spec: bytes) -> None:
+def test_decoding_malformed_bytes_raises_only_value_error(spec: bytes) -> None:
     """When a hostile object is decoded, it should give a value or a ValueError, never a crash; its metadata stay readable."""
     raw = obj("bad", spec)
     for decode in (raw_json.decode_json, lambda one: raw_json.decode_member(one, "spec")):
@@ -256,8 +258,8 @@ def test_decoding_hostile_bytes(spec: bytes) -> None:
         assert raw_json.json_problem(raw)
 
 
-def test_decode_member() -> None:
-    """When one member is asked for, the others should not be decoded; an absent one is a KeyError."""
+def test_decode_member_decodes_only_that_field() -> None:
+    """When one field is requested, it should decode no other field, and raise KeyError if the field is absent."""
     assert raw_json.decode_member(b'{"a":1e400,"b":[1]}', "b") == [1]
     with pytest.raises(KeyError):
         raw_json.decode_member(b"{}", "a")
@@ -287,18 +289,20 @@ def test_decode_member() -> None:
         ([], None),
     ],
 )
-def test_read_status(body: Any, expected: raw_json.Status | None, indent: int | None) -> None:
+def test_read_status_returns_the_well_formed_fields(
+    body: Any, expected: raw_json.Status | None, indent: int | None
+) -> None:
     """When a body is a Status, pretty-printed or not, it should be read as far as it is well-formed."""
     assert raw_json.read_status(json.dumps(body, indent=indent).encode()) == expected
 
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"{", b"\xff", b"null"])
-def test_no_status(body: bytes) -> None:
-    """When a body is no JSON object, it should be no Status."""
+def test_non_object_body_is_not_a_status(body: bytes) -> None:
+    """When a response body is not a JSON object, it should return None instead of a Status."""
     assert raw_json.read_status(body) is None
 
 
-def test_excerpt() -> None:
+def test_excerpt_is_escaped_and_truncated() -> None:
     """When bytes are shown, it should be printable ASCII, short, and show that something was left out."""
     assert raw_json.excerpt(b"a\nb\xff\x1b") == "'a\\nb\\xff\\x1b'"
     assert len(raw_json.excerpt(b"x" * 1000)) < 100

@@ -17,13 +17,13 @@ CHANGES: list[Change[KubeObject]] = [
 
 
 @pytest.mark.parametrize("change", CHANGES[:3], ids=lambda change: type(change).__name__)
-def test_the_collector_does_not_see_what_cannot_be_in_a_cycle(change: Change[KubeObject]):
-    """When a relist makes tens of thousands of changes of KubeObjects, the cyclic collector should not count them."""
+def test_gc_does_not_track_changes_of_kube_objects(change: Change[KubeObject]):
+    """When a change refers only to KubeObjects, it should not be tracked by the garbage collector."""
     assert not gc.is_tracked(change)
 
 
-def test_the_collector_sees_what_may_be_in_a_cycle():
-    """When a decoded object refers to its change, and nobody to either, the collector should free both."""
+def test_gc_tracks_changes_of_decoded_objects():
+    """When a change and a decoded object form a cycle, it should be tracked by the garbage collector."""
 
     class Decoded:
         change: object
@@ -34,8 +34,8 @@ def test_the_collector_sees_what_may_be_in_a_cycle():
 
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: type(change).__name__)
-def test_a_change_is_a_value(change: Change[KubeObject]):
-    """When a change is looked at, it should show its fields, match by position, and equal one with the same; not change."""
+def test_change_is_an_immutable_value(change: Change[KubeObject]):
+    """When a change is created, it should support positional matching, compare by its fields and be immutable."""
     match change:
         case Added(new, initial):
             assert (new, initial) == (NEW, True)

@@ -1,4 +1,4 @@
-"""`informer.core.errors`: what the API server's refusals mean."""
+"""`informer.core.errors`: how the API server's errors are classified."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ TOO_LARGE = "Too large resource version"
         (ApiError("no"), "no"),
     ],
 )
-def test_text(error: ApiError, text: str) -> None:
-    """When an error is shown, it should begin with what the server called it."""
+def test_api_error_message_starts_with_status_and_reason(error: ApiError, text: str) -> None:
+    """When an ApiError is formatted, it should start with its status code and reason."""
     assert str(error) == text
 
 
@@ -42,8 +42,8 @@ def test_text(error: ApiError, text: str) -> None:
         (ApiError("x"), False),
     ],
 )
-def test_expired(error: ApiError, expired: bool) -> None:
-    """When a version is too old, its code or its reason should say so, and never the text alone."""
+def test_expiry_is_detected_by_status_or_reason(error: ApiError, expired: bool) -> None:
+    """When a resourceVersion is too old, it should be detected by the status or reason, and not by the message."""
     assert error.expired is expired
 
 
@@ -66,8 +66,8 @@ def test_expired(error: ApiError, expired: bool) -> None:
         (ApiError(f"nodes is forbidden: {TOO_LARGE}", status=403), False),
     ],
 )
-def test_version_too_large(error: ApiError, too_large: bool) -> None:
-    """When a version is ahead of the server, all wordings should be known and a plain 504 should not be taken for it."""
+def test_every_form_of_version_too_large_is_detected(error: ApiError, too_large: bool) -> None:
+    """When a resourceVersion is ahead of the server, it should detect each form of that error, but not a plain 504."""
     assert error.version_too_large is too_large
 
 
@@ -89,16 +89,18 @@ ERRORS = [
     [copy.copy, copy.deepcopy, lambda error: pickle.loads(pickle.dumps(error))],
     ids=["copy", "deepcopy", "pickle"],
 )
-def test_copies(error: errors.InformerError, copied: Callable[[errors.InformerError], errors.InformerError]) -> None:
-    """When an error is copied, or comes from another process, it should say and know the same."""
+def test_errors_survive_copy_and_pickle(
+    error: errors.InformerError, copied: Callable[[errors.InformerError], errors.InformerError]
+) -> None:
+    """When an error is copied or pickled, it should keep its type, message and attributes."""
     other = copied(error)
     assert type(other) is type(error)
     assert str(other) == str(error)
     assert repr(vars(other)) == repr(vars(error))
 
 
-def test_families() -> None:
-    """When code catches KeyError, it should catch "absent" and never "unreadable" or "not yet known"."""
+def test_only_not_found_is_a_key_error() -> None:
+    """When code catches KeyError, it should catch a missing object, but not a quarantined one or an unsynced cache."""
     assert issubclass(errors.NotFoundError, KeyError)
     for kind in (errors.QuarantinedError, errors.NotSyncedError, errors.IncompleteError, errors.ApiError):
         assert not issubclass(kind, KeyError)

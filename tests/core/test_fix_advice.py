@@ -31,7 +31,7 @@ def problems(check: checks.Check, spec: Any) -> list[Problem]:
         (checks.duration("spec.a", allow=["Never"]), {"a": "1"}, "Never", "Never"),
     ],
 )
-def test_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
+def test_plain_value_gets_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str, sent: object) -> None:
     """When no valid value needs escaping, it should show a patch without a pipeline that does what the script's does."""
     invalid = entry(*problems(check, spec))
     (shown,) = fix_commands.advice(invalid).commands
@@ -56,14 +56,14 @@ def test_a_short_patch(shell: Shell, check: checks.Check, spec: Any, typed: str,
         (CheckOption.of("required", "spec.a").check, {}, "spec.a"),
     ],
 )
-def test_an_editor_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
+def test_advice_shows_kubectl_edit_instead_of_a_pipeline(check: checks.Check, spec: Any, field: str) -> None:
     """When only a pipeline is safe, it should show the field and kubectl edit, and still give scripts the patch."""
     invalid = entry(*problems(check, spec))
     assert fix_commands.advice(invalid).sentence() == f"To fix it, correct {field} with: {EDIT}"
     assert [command.split()[1] for command in invalid.fix_commands()] == ["patch"]
 
 
-def test_editing_the_status() -> None:
+def test_status_is_edited_through_the_subresource() -> None:
     """When a status field needs the editor, it should edit the subresource, and for a CRD fall back to the object."""
     status = Problem(("status", "host"), "5", "no", expected_types=("string",))
     assert fix_commands.advice(entry(DRAIN, status)).commands == (EDIT, f"{EDIT} --subresource=status || {EDIT}")
@@ -80,7 +80,7 @@ def test_no_command_means_no_editor_either(path: tuple[str, ...], reason: str, k
 
 
 @pytest.mark.parametrize(("typed", "sent"), [('["http"]', ["http"]), ('{"a":1}', {"a": 1}), ("3", 3), ("http", "http")])
-def test_a_required_field_of_unknown_type(shell: Shell, typed: str, sent: object) -> None:
+def test_untyped_required_field_accepts_json_or_a_string(shell: Shell, typed: str, sent: object) -> None:
     """When a required field has no known type, the script's command should store JSON as JSON and the rest as a string."""
     (command,) = entry(*problems(CheckOption.of("required", "spec.a").check, {})).fix_commands()
     assert new_values(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0]) == [sent]
@@ -88,7 +88,7 @@ def test_a_required_field_of_unknown_type(shell: Shell, typed: str, sent: object
 
 @pytest.mark.long
 def test_only_one_json_value_passes(shell: Shell) -> None:
-    """When any text is the value of a field that is no string, the patch should have it only if it is one JSON value."""
+    """When a field is not a string, it should produce a valid patch only if the input is exactly one JSON value."""
     chance = random.Random(1)
     pieces = [*'[]{},:"\\ \n', "0", "1", "-", ".5", "e3", '"a"', '"b":', "true", "null", "[1]", '{"a":[]}', "#", "x"]
     texts = ["010", "1,000", '1,"b":2', '[1],"b":[2]', "[010]", " ", "\n", "1\n2", '{\n  "a": [1, "]"]\n}\n', " 5"]
@@ -116,7 +116,7 @@ def stored_for(shell: Shell, path: str, typed: str) -> object:
     return value
 
 
-def test_a_number_for_a_field_of_unknown_type(shell: Shell) -> None:
+def test_lossy_number_is_sent_as_a_string(shell: Shell) -> None:
     """When a number would not come back as it was typed, it should be sent as a string, and otherwise as JSON."""
     for typed in ["1.30", "1.0", "0.0", "1e3", "-0", "9" * 19, "0.0000001", "1.0000000000000001", "0." + "1" * 18]:
         assert stored_for(shell, "spec.version", typed) == typed
@@ -127,7 +127,7 @@ def test_a_number_for_a_field_of_unknown_type(shell: Shell) -> None:
 @pytest.mark.parametrize(
     "path", ["metadata.labels.a", "spec.template.metadata.annotations.a", "spec.selector.matchLabels.a"]
 )
-def test_a_label_or_annotation(shell: Shell, path: str) -> None:
+def test_label_or_annotation_is_sent_as_a_string(shell: Shell, path: str) -> None:
     """When the missing field can only be a string, any value should be sent as one, and a JSON string be unquoted."""
     for typed in ["4711", "true", "null", '{"a": "b"}']:
         assert stored_for(shell, path, typed) == typed

@@ -44,8 +44,8 @@ def payload(command: str) -> object:
     return patches.read(words[words.index("-p") + 1])
 
 
-def test_a_duration_without_unit():
-    """When a duration has no unit, the command should patch that field alone, with a value that the shell asks for."""
+def test_command_patches_only_the_invalid_field():
+    """When a duration has no unit, it should patch only that field, with a value from a shell variable."""
     (command,) = entry(DRAIN).fix_commands()
     assert command == (
         "kubectl patch nodepools.v1beta1.hypershift.openshift.io pool-a -n clusters --type=merge"
@@ -74,14 +74,14 @@ def test_a_duration_without_unit():
         ),
     ],
 )
-def test_how_the_object_is_addressed(resource, key, start):
-    """When the resource is in the core group, a CRD's, namespaced or not, the command should name it as kubectl does."""
+def test_command_addresses_the_object_as_kubectl_does(resource, key, start):
+    """When a resource is built in or custom, namespaced or cluster-scoped, it should be named in kubectl's syntax."""
     (command,) = entry(DRAIN, resource=resource, key=key).fix_commands()
     assert shlex.split(command)[: len(start)] == start
 
 
 def test_one_command_for_the_spec_and_one_for_the_status():
-    """When the spec and the status are bad, there should be one command for each."""
+    """When both the spec and the status are invalid, it should return one command for each."""
     status = Problem(("status", "lastSeen"), "0", "no string", "time")
     first, second = entry(status, DRAIN, Problem(("spec", "size"), '""', "empty", QUANTITY)).fix_commands()
     assert payload(first) == {"spec": {"nodeDrainTimeout": "$VALUE2", "size": "$VALUE3"}}
@@ -120,7 +120,7 @@ VERSION = {"op": "test", "path": "/metadata/resourceVersion", "value": "7"}
         (Problem(("spec", "x", 1), '"\ud800"', "odd"), [VERSION, {"op": "replace", "path": "/spec/x/1", "value": ANY}]),
     ],
 )  # fmt: skip
-def test_json_patch_where_a_merge_patch_would_do_harm(problem, patch):
+def test_json_patch_replaces_an_unsafe_merge_patch(problem, patch):
     """When a merge patch would replace too much, it should be a JSON patch that tests the old value first."""
     (command,) = entry(problem).fix_commands()
     assert "--type=json" in shlex.split(command)
@@ -154,8 +154,8 @@ NO_TEXT = [
 @pytest.mark.parametrize("value", [3, True, {"a": 1}, [1], 1.5, None], ids=repr)
 @pytest.mark.parametrize("expected", NO_TEXT)
 @pytest.mark.parametrize("path", [("spec", "replicas"), ("spec", "list", 0)], ids=["merge", "json"])
-def test_a_value_that_is_no_text(path: FieldPath, expected: str, value: object):
-    """When no text may stand in a field, a number, object or list that is filled in should not become a text."""
+def test_non_string_value_is_not_quoted(path: FieldPath, expected: str, value: object):
+    """When a field cannot be a string, it should send a number, object or list unquoted."""
     (command,) = entry(Problem(path, '"3"', "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], json.dumps(value)))
     assert (patch["spec"]["replicas"] if isinstance(patch, dict) else patch[-1]["value"]) == value
@@ -168,15 +168,15 @@ def test_a_value_that_is_no_text(path: FieldPath, expected: str, value: object):
      ("object name", True), ("int, or so", True), ('int","x":"y', True), ("an int>", True), ("number: 1", True)],
 )  # fmt: skip
 @pytest.mark.parametrize("path", [("spec", "size"), ("spec", "list", 0)], ids=["merge", "json"])
-def test_a_value_that_may_be_text(path: FieldPath, expected: str, either: bool):
-    """When text may stand in a field, the command should put it into quotes, unless a number may be right as well."""
+def test_string_value_is_quoted(path: FieldPath, expected: str, either: bool):
+    """When a field can be a string, it should quote the value, unless another type is valid too."""
     (command,) = entry(Problem(path, "0", "no", expected)).fix_commands()
     patch = json.loads(patches.fill(shlex.split(command)[-1], '"a"' if either else "a"))
     assert (patch["spec"]["size"] if isinstance(patch, dict) else patch[-1]["value"]) == "a"
     assert ("looks like JSON" in command) is either
 
 
-def test_a_name_beyond_what_kubectl_reads_in_yaml_goes_into_a_merge_patch():
+def test_field_name_with_an_emoji_uses_a_merge_patch():
     """When kubectl could not read a name in a JSON patch, it should be a merge patch."""
     (command,) = entry(
         Problem(("spec", "limits", "\U0001f600"), "1", "odd"), Problem(("spec", "a/b"), "1", "odd")
@@ -185,7 +185,7 @@ def test_a_name_beyond_what_kubectl_reads_in_yaml_goes_into_a_merge_patch():
     assert payload(command) == {"spec": {"limits": {"\U0001f600": "$VALUE1"}, "a/b": "$VALUE2"}}
 
 
-def test_exact_digits_reach_the_guard():
+def test_patch_tests_the_exact_digits_of_a_number():
     """When the old value is a number, the patch should test for it digit by digit."""
     (command,) = entry(Problem(("spec", "l", 0), "1.000000009e+09", "no")).fix_commands()
     assert '"value":1.000000009e+09}' in command
@@ -202,7 +202,7 @@ def test_in_one_json_patch_all_tests_come_before_all_changes():
     ]
 
 
-def test_what_lies_inside_a_replaced_value_is_not_patched_as_well():
+def test_field_inside_a_replaced_value_is_not_patched():
     """When a value is replaced as a whole, there should be no patch for a field inside it."""
     (command,) = entry(
         Problem(("spec", "a", "b"), "1", "no"),
@@ -227,14 +227,14 @@ def test_what_lies_inside_a_replaced_value_is_not_patched_as_well():
         ([Problem(("spec", "\U0001f600"), "{}", "odd")], "a/b", "7", "no patch can carry"),
     ],
 )
-def test_no_command_and_it_says_why(problems, key, version, says):
+def test_missing_command_is_explained(problems, key, version, says):
     """When no command can fix an object, there should be none, and a reason."""
     bad = entry(*problems, key=key, version=version)
     assert bad.fix_commands() == ()
     assert says in fix_commands.gap(bad)
 
 
-def test_a_command_for_what_has_a_path_and_a_word_about_the_rest():
+def test_problems_without_a_path_are_counted_but_not_patched():
     """When only some problems have a path, the command should fix those, and a remark count the others."""
     bad = entry(DRAIN, Problem((), "", "ValueError"))
     assert len(bad.fix_commands()) == 1
@@ -340,8 +340,8 @@ def assert_asks_first(shell: Shell, command: str) -> None:
 
 
 @pytest.mark.parametrize("text", NASTY, ids=ascii)
-def test_each_nasty_text_in_a_real_shell(shell: Shell, text: str):
-    """When names, values and what is expected are made to break out of quotes, they should stay text."""
+def test_hostile_strings_cannot_escape_shell_quoting(shell: Shell, text: str):
+    """When field names, values and descriptions contain shell syntax, it should keep them quoted in a real shell."""
     for path in (("spec", text), ("spec", "l", 0), ("spec", "plain")):
         for command in entry(Problem(path, json.dumps(text), "no", text)).fix_commands():
             assert_asks_first(shell, command)
@@ -356,8 +356,8 @@ def test_each_nasty_text_in_a_real_shell(shell: Shell, text: str):
         max_size=3,
     )
 )
-def test_no_command_runs_before_it_is_filled_in(shell: Shell, problems: list[tuple[list[str | int], str, str]]):
-    """When any problems are pasted, the shell should say which value is missing and change nothing; filled in, patch them."""
+def test_command_runs_only_once_its_variables_are_set(shell: Shell, problems: list[tuple[list[str | int], str, str]]):
+    """When a variable is unset, it should name that variable and not run kubectl until it is set."""
     made = [Problem(("spec", *path), json.dumps(value), "no", expected) for path, value, expected in problems]
     for command in entry(*made).fix_commands():
         assert_asks_first(shell, command)
@@ -375,8 +375,8 @@ def test_no_command_runs_before_it_is_filled_in(shell: Shell, problems: list[tup
         ((), "1.5e3", 1500),
     ],
 )
-def test_a_text_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
-    """When the value is a text, the patch should have it as typed; when it is JSON of another expected type, as that."""
+def test_string_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
+    """When a value is given, it should be sent as that exact string, unless it is JSON of another expected type."""
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     patch = json.loads(shell.paste(f"VALUE={shlex.quote(typed)}; {command}")[0][-1])
     assert patch in ({"spec": {"user": sent}}, guarded("/spec/user", 0, sent))
@@ -384,8 +384,8 @@ def test_a_text_is_sent_as_typed(shell: Shell, types, typed: str, sent: object):
 
 
 @pytest.mark.parametrize("types", [("string",), ("integer", "string")])
-def test_a_machine_without_sed(shell: Shell, types):
-    """When the text cannot be escaped, the patch should be one that kubectl refuses, and not one with an empty value."""
+def test_missing_sed_makes_the_patch_invalid(shell: Shell, types):
+    """When sed is not installed, it should produce an invalid patch instead of storing an empty value."""
     (command,) = entry(Problem(("spec", "user"), "0", "no", expected_types=types)).fix_commands()
     called, _ = shell.paste(f"PATH={shell.folder}; VALUE=bob; {command}")
     with pytest.raises(yaml.YAMLError):
@@ -393,7 +393,7 @@ def test_a_machine_without_sed(shell: Shell, types):
 
 
 def test_two_commands_do_not_share_a_value(shell: Shell):
-    """When the spec and the status are bad, a value that is set for the first command should not do for the second."""
+    """When both the spec and the status are invalid, it should use a separate variable for each command."""
     bad = entry(DRAIN, Problem(("status", "lastSeen"), "0", "no string", "time"))
     first, second = ("VALUE1=10m; " + command for command in bad.fix_commands())
     assert shell.paste(first)[0] is not None
@@ -418,15 +418,15 @@ def at(tree: object, path: FieldPath) -> object:
 
 @pytest.mark.parametrize("expected", ["", "the format int32", "a list of words", "int"])
 @pytest.mark.parametrize(("types", "sent"), [(("integer",), 3), (("string",), "3"), (("integer", "string"), 3)])
-def test_the_expected_types_decide_about_quotes(expected: str, types, sent: object):
-    """When a problem has expected types, they should decide whether the value is quoted, whatever its words are."""
+def test_expected_types_determine_quoting(expected: str, types, sent: object):
+    """When a problem has `expected_types`, it should quote the value by those and ignore `expected`."""
     (command,) = entry(Problem(("spec", "size"), "0", "no", expected, expected_types=types)).fix_commands()
     assert new_values([patches.fill(shlex.split(command)[-1], "3")]) == [sent]
     assert ("--type=json" in command) is (len(types) > 1)  # in which kubectl takes a text without quotes
 
 
-def test_a_problem_that_no_value_fixes():
-    """When a problem says that no command fits, the command should leave its field alone, and a remark say why."""
+def test_field_with_no_command_is_not_patched():
+    """When a problem sets `no_command`, it should leave that field out of the patch and give the reason."""
     bad = entry(Problem(("spec",), "[]", "no", no_command="it is a list"), DRAIN)
     assert [payload(command) for command in bad.fix_commands()] == [{"spec": {"nodeDrainTimeout": "$VALUE"}}]
     assert fix_commands.gap(bad) == "no fix command for spec: it is a list"

@@ -27,8 +27,8 @@ class Awaited:
 @pytest.mark.parametrize(
     "function", [coroutine, generator, Awaited(), Awaited().__call__, Awaited, AsyncMock(), Mock(), dict, lambda: 0]
 )
-def test_is_asynchronous(function: Any, wrapped: bool) -> None:
-    """When it is asked about anything that can be called, it should say what a call shows."""
+def test_is_asynchronous_agrees_with_the_call_result(function: Any, wrapped: bool) -> None:
+    """When a callable returns a coroutine or an async generator, and only then, it should count as asynchronous."""
     result = function()
     if inspect.iscoroutine(result):
         result.close()
@@ -36,7 +36,7 @@ def test_is_asynchronous(function: Any, wrapped: bool) -> None:
     assert is_asynchronous(partial(function) if wrapped else function) == expected
 
 
-def test_a_subscriber() -> None:
-    """When a quarantine's subscriber is an object with an asynchronous `__call__`, it should be refused."""
+def test_async_callable_subscriber_is_rejected() -> None:
+    """When a quarantine's subscriber has an asynchronous `__call__`, it should be rejected."""
     with pytest.raises(TypeError, match="never be awaited"):
         Quarantine().subscribe(Awaited())

@@ -1,4 +1,4 @@
-"""Two clusters in one process fail alike, and their log lines can be told apart."""
+"""Log records name their API server, and untrusted strings in them are escaped."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ async def troubles(stack: AsyncExitStack) -> str:
     return server.url
 
 
-async def test_two_clusters(caplog: pytest.LogCaptureFixture) -> None:
-    """When a process follows two servers, each line should begin with its own; with one, only a field should name it."""
+async def test_messages_name_the_server_if_there_are_several(caplog: pytest.LogCaptureFixture) -> None:
+    """When a process uses two API servers instead of one, it should prefix each log message with the address."""
     caplog.set_level(logging.INFO, "informer")
     async with AsyncExitStack() as stack:
         first = await troubles(stack)
@@ -69,7 +69,7 @@ async def test_two_clusters(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("arguments", [(), ("x",)])
-async def test_an_odd_address(caplog: pytest.LogCaptureFixture, arguments: tuple[str, ...]) -> None:
+async def test_logged_address_omits_the_password(caplog: pytest.LogCaptureFixture, arguments: tuple[str, ...]) -> None:
     """When the address has a password and a percent sign, a line should show it as it is, without the password."""
     async with open_client("kubernetes_asyncio", "http://me:s3cret@127.0.0.1:1/a%20b/") as api:
         with logs.working_for("other"), logs.working_for(server_of(api)):
@@ -93,13 +93,15 @@ class TwoLines:
 
 
 @pytest.mark.parametrize("call", [("a\nb",), ("a\n%s", "b"), ("%r", TwoLines()), ("%(text)s", {"text": "a\nb"})])
-def test_escaping_without_a_template(caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]) -> None:
+def test_message_is_escaped_whole_if_no_argument_is_the_cause(
+    caplog: pytest.LogCaptureFixture, call: tuple[Any, ...]
+) -> None:
     """When no `%s` argument is the cause of a line break, the message should be escaped as a whole."""
     logging.getLogger("informer.api").error(*call)
     assert caplog.messages == ["a\\nb"]
 
 
-async def test_a_reconcile_error_with_a_line_break(caplog: pytest.LogCaptureFixture) -> None:
+async def test_multiline_reconcile_error_keeps_the_log_template(caplog: pytest.LogCaptureFixture) -> None:
     """When a reconcile raises an error of two lines, its record should have the template of any other failure."""
 
     async def give_up(_obj: object, _context: object) -> None:

@@ -41,7 +41,7 @@ def interrupt():
     signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
 
-def test_lifetime():
+def test_start_and_close_enter_and_exit_the_context_manager():
     """When it is started and closed, it should enter and exit the context manager, and reject calls afterwards."""
     events = []
     with started(events) as thread:
@@ -54,7 +54,7 @@ def test_lifetime():
         thread.call(int)
 
 
-def test_failed_start():
+def test_start_raises_the_error_of_entering():
     """When entering fails, it should raise that exception from start."""
 
     @asynccontextmanager
@@ -66,7 +66,7 @@ def test_failed_start():
         LoopThread(failing(), "it").start()
 
 
-def test_interrupted_start():
+def test_ctrl_c_cancels_a_hanging_start():
     """When Ctrl-C arrives while entering hangs, it should cancel the entering."""
 
     @asynccontextmanager
@@ -80,7 +80,7 @@ def test_interrupted_start():
         thread.start()
 
 
-def test_failed_exit():
+def test_only_the_first_close_raises_the_exit_error():
     """When exiting fails, it should raise that exception from the first close only."""
 
     @asynccontextmanager
@@ -95,7 +95,7 @@ def test_failed_exit():
     thread.close()
 
 
-def test_context_and_errors():
+def test_call_propagates_context_variables_and_errors():
     """When a call runs, it should see the caller's context variables and pass its exception to the caller."""
     variable = ContextVar("variable")
     variable.set(7)
@@ -107,7 +107,7 @@ def test_context_and_errors():
             thread.call(thread.call, int)
 
 
-def test_call_back():
+def test_callback_runs_in_the_calling_thread():
     """When a call calls back, it should run the function in the calling thread, which may make further calls."""
     with started() as thread:
         assert thread.run(lambda call_back: call_back(threading.current_thread)) is threading.current_thread()
@@ -119,7 +119,7 @@ def test_call_back():
 
 
 @pytest.mark.parametrize("where", ["waiting", "callback"])
-def test_ctrl_c(where):
+def test_ctrl_c_cancels_the_call_and_runs_its_cleanup(where):
     """When the caller is interrupted, it should cancel the call and execute the callbacks of its cleanup first."""
     events = []
 
@@ -140,7 +140,7 @@ def test_ctrl_c(where):
         assert thread.call(abs, -1) == 1
 
 
-def test_close_during_a_call():
+def test_close_fails_a_running_call():
     """When another thread closes it during a call, it should end that call with an error."""
     waiting = threading.Event()
 
@@ -156,7 +156,7 @@ def test_close_during_a_call():
             result.result(SECONDS)
 
 
-def test_system_exit_on_the_loop():
+def test_system_exit_on_the_loop_reaches_the_caller():
     """When code on the loop calls sys.exit(), it should raise that in the caller and reject later calls."""
 
     def leave():
@@ -172,13 +172,13 @@ def test_system_exit_on_the_loop():
         thread.close()
 
 
-def test_jobs():
+def test_executor_jobs_use_daemon_threads():
     """When the loop runs a job in its default executor, it should use a daemon thread."""
     with started() as thread:
         assert thread.run(lambda _: asyncio.to_thread(threading.current_thread)).daemon
 
 
-def test_open_sockets():
+def test_close_aborts_open_sockets():
     """When a connection is still open at the end, as one in its TLS shutdown is, it should close that socket."""
     ours, theirs = socket.socketpair()
     with theirs, started() as thread:

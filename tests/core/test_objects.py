@@ -34,7 +34,7 @@ def compact(value: Any) -> bytes:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
 
 
-def test_parse() -> None:
+def test_parse_keeps_the_identity_and_the_bytes() -> None:
     """When an object is parsed, it should carry its identity and its bytes as they are."""
     raw = json.dumps(POD).encode()
     obj = KubeObject.parse(raw)
@@ -48,14 +48,14 @@ def test_parse() -> None:
     "raw",
     [b"", b"null", b"[]", b"{}", b'{"metadata":{}}', b'{"metadata":{"name":""}}', b'{"metadata":{"name":42}}', b"{"],
 )
-def test_no_object(raw: bytes) -> None:
-    """When the text is no object with a name, it should be refused."""
+def test_parse_rejects_input_without_a_name(raw: bytes) -> None:
+    """When the input is not a JSON object with a name, it should be rejected."""
     with pytest.raises(ValueError, match="no Kubernetes object with a name"):
         KubeObject.parse(raw)
 
 
-def test_reads() -> None:
-    """When a member is read, it should be decoded on demand, and nobody's change should reach another reader."""
+def test_each_read_returns_a_new_copy() -> None:
+    """When a field is read, it should return a new copy, so that modifying it affects no other reader."""
     obj = KubeObject.parse(compact(POD))
     assert obj.to_dict() == POD
     obj.to_dict()["spec"]["zero"] = 1
@@ -68,8 +68,8 @@ def test_reads() -> None:
         obj["status"]
 
 
-def test_broken_reads() -> None:
-    """When the bytes are no valid JSON, reading should be a ValueError and the identity should still be there."""
+def test_reading_invalid_json_raises_value_error() -> None:
+    """When the bytes are not valid JSON, it should raise ValueError on reads, but keep the metadata readable."""
     obj = KubeObject(b'{"metadata":{"name":"a","labels":{"x":"y"}},"spec":NaN}', "a")
     for read in (obj.to_dict, lambda: obj["spec"], lambda: obj.get("spec")):
         with pytest.raises(ValueError, match="not readable as JSON"):
@@ -87,15 +87,15 @@ def test_metadata_are_decoded_once() -> None:
     assert obj.metadata.labels == {"x": "y"}
 
 
-def test_immutable() -> None:
-    """When somebody tries to change an object, it should refuse."""
+def test_object_is_immutable() -> None:
+    """When an attribute is assigned, it should raise AttributeError."""
     obj = KubeObject.parse(compact(POD))
     with pytest.raises(AttributeError):
         obj.name = "b"  # type: ignore[misc]
 
 
-def test_equality() -> None:
-    """When two objects have the same bytes, they should be equal and hash alike, whatever was read of them."""
+def test_objects_with_equal_bytes_are_equal() -> None:
+    """When two objects have the same bytes, it should treat them as equal, even if only one has been decoded."""
     one, other = KubeObject.parse(compact(POD)), KubeObject.parse(compact(POD))
     assert one.metadata.labels
     assert one == other
@@ -105,13 +105,13 @@ def test_equality() -> None:
 
 
 def test_repr_shows_no_content() -> None:
-    """When an object is shown, it should be its identity and never a value."""
+    """When an object's repr is taken, it should show only the key, UID and resourceVersion."""
     obj = KubeObject.parse(compact(POD | {"data": {"password": "hunter2"}}))
     assert repr(obj) == "KubeObject('team-a/a', uid='u', resource_version='7')"
 
 
-def test_the_collector_does_not_see_it() -> None:
-    """When a cache holds very many objects, the cyclic collector should have nothing to visit."""
+def test_gc_does_not_track_objects() -> None:
+    """When an object is created or its metadata is read, it should not be tracked by the garbage collector."""
     obj = KubeObject.parse(compact(POD))
     assert not gc.is_tracked(obj)
     assert obj.metadata.labels
@@ -119,8 +119,8 @@ def test_the_collector_does_not_see_it() -> None:
 
 
 @pytest.mark.parametrize(("namespace", "name", "key"), [("n", "a", "n/a"), ("", "a", "a")])
-def test_make_key(namespace: str, name: str, key: str) -> None:
-    """When a key is made, it should be client-go's."""
+def test_key_has_the_client_go_format(namespace: str, name: str, key: str) -> None:
+    """When a key is built, it should be `namespace/name`, or only the name without a namespace, as in client-go."""
     assert make_key(namespace, name) == key
 
 
@@ -145,7 +145,7 @@ def untyped(body: dict[str, Any]) -> bytes:
 
 
 @given(NAMES, NAMES, BODIES)
-def test_list_and_watch_form(kind: str, version: str, body: dict[str, Any]) -> None:
+def test_list_and_watch_forms_have_the_same_content(kind: str, version: str, body: dict[str, Any]) -> None:
     """When a built-in object comes once in a LIST and once by WATCH, it should be the same content with one digest."""
     assume(set(body) - {"kind", "apiVersion"})
     one, other = typed(kind, version, body), untyped(body)
@@ -178,8 +178,12 @@ def turned(value: Any) -> Any:
 
 
 @given(st.dictionaries(NAMES, JSON, max_size=4), st.booleans(), st.booleans(), st.booleans())
-def test_written_by_a_gateway(body: dict[str, Any], escaped: bool, indented: bool, types: bool) -> None:
-    """When a gateway writes an object anew, in another order, with spaces, escapes or without its type, it should be the same."""
+def test_reserialized_object_has_the_same_content(
+    body: dict[str, Any], escaped: bool, indented: bool, types: bool
+) -> None:
+    """When a gateway changes field order, whitespace or escapes, or drops the kind, it should count as the same
+    content.
+    """
     one = compact({"apiVersion": "v1", "kind": "Pod"} | body)
     other = turned(({"kind": "Pod", "apiVersion": "v1"} if types else {}) | body)
     text = json.dumps(other, ensure_ascii=escaped, indent=2 if indented else None).encode()
@@ -188,16 +192,18 @@ def test_written_by_a_gateway(body: dict[str, Any], escaped: bool, indented: boo
 
 
 @pytest.mark.parametrize(("one", "other"), list(itertools.permutations(["1", "1.0", "true", '"1"', "null", "[1]"], 2)))
-def test_other_values_that_python_calls_equal(one: str, other: str) -> None:
-    """When a value has another type, it should be another content, though `1 == 1.0 == True`; so should an absent one."""
+def test_different_json_types_are_different_content(one: str, other: str) -> None:
+    """When a value changes its type or is absent, it should count as different, although `1 == 1.0 == True`."""
     text = '{"metadata":{"name":"a"},"spec":{"x":%s}}'
     assert not same_content((text % one).encode(), (text % other).encode())
     assert not same_content((text % one).encode(), b'{"metadata":{"name":"a"},"spec":{}}')
 
 
 @given(NAMES, NAMES, BODIES, BODIES)
-def test_different_content(kind: str, version: str, one: dict[str, Any], other: dict[str, Any]) -> None:
-    """When the contents differ, it should be seen in either form."""
+def test_different_content_is_detected_across_forms(
+    kind: str, version: str, one: dict[str, Any], other: dict[str, Any]
+) -> None:
+    """When a listed object and a watched object differ, it should report different content and digests."""
     assume(json.loads(untyped(one)) != json.loads(untyped(other)))
     assert not same_content(typed(kind, version, one), untyped(other))
     assert content_digest(typed(kind, version, one)) != content_digest(untyped(other))
@@ -218,13 +224,13 @@ def test_different_content(kind: str, version: str, one: dict[str, Any], other: 
         (b"", b"", True),
     ],
 )
-def test_same_content(one: bytes, other: bytes, same: bool) -> None:
-    """When two texts are compared, only the type that a WATCH of a built-in kind adds, and how the JSON is written, should be overlooked."""
+def test_same_content_ignores_only_type_meta_and_formatting(one: bytes, other: bytes, same: bool) -> None:
+    """When two documents are compared, it should ignore only formatting and the kind and apiVersion that a watch adds."""
     assert same_content(one, other) is same
     assert same_content(other, one) is same
 
 
-def test_attribute_that_is_a_member() -> None:
+def test_attribute_error_suggests_item_access() -> None:
     """When somebody writes `obj.spec`, as with other clients, the error should say how it is read here."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a"}, "spec": {}}')
     with pytest.raises(AttributeError, match=r"no attribute 'spec'; a member of the object is read as obj\['spec'\]"):
@@ -247,15 +253,15 @@ def test_attribute_that_is_a_member() -> None:
         ("api_version", "obj['apiVersion']"),
     ],
 )
-def test_attribute_that_stands_elsewhere(name: str, hint: str) -> None:
-    """When somebody writes `obj.labels`, the error should say where it is, and it should be there."""
+def test_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
+    """When an attribute such as `obj.labels` is read, it should raise an error that suggests a working equivalent."""
     obj = KubeObject.parse(b'{"apiVersion": "v1", "metadata": {"name": "a"}}')
     with pytest.raises(AttributeError, match=re.escape(f"no attribute {name!r}; read {hint}")):
         getattr(obj, name)
     eval(hint, {"obj": obj})
 
 
-def test_meta() -> None:
+def test_meta_attribute_error_points_to_metadata() -> None:
     """When somebody writes `obj.meta`, as with kopf, the error should say what is in the metadata and what is not."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a"}}')
     with pytest.raises(
@@ -274,7 +280,7 @@ def test_meta() -> None:
         ("managedFields", "obj['metadata']['managedFields']"),
     ],
 )
-def test_attribute_that_is_not_in_the_metadata(name: str, hint: str) -> None:
+def test_metadata_attribute_error_suggests_the_equivalent(name: str, hint: str) -> None:
     """When somebody writes `obj.metadata.managed_fields`, as with other clients, the error should say where it is."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "managedFields": []}}')
     with pytest.raises(AttributeError, match=re.escape(f"ObjectMeta has no attribute {name!r}; read {hint}")):
@@ -284,7 +290,7 @@ def test_attribute_that_is_not_in_the_metadata(name: str, hint: str) -> None:
 
 
 @pytest.mark.parametrize("labels", [{"app": "web"}, 7], ids=["well-formed", "with malformed labels"])
-def test_identity_in_the_metadata(labels: object) -> None:
+def test_metadata_has_the_identity_of_the_object(labels: object) -> None:
     """When somebody reads `obj.metadata.name` and its siblings, as with other clients, they should be the object's."""
     fields = {"name": "a", "namespace": "shop", "uid": "u", "resourceVersion": "7", "labels": labels}
     meta = KubeObject.parse(compact({"metadata": fields})).metadata
@@ -317,13 +323,13 @@ def test_identity_survives_copies(duplicate) -> None:
     assert duplicate(Metadata(name="b")) == Metadata(name="b")
 
 
-def test_inequality() -> None:
+def test_equal_objects_are_not_unequal() -> None:
     """When two objects have the same bytes, `!=` should be false."""
     assert (KubeObject.parse(compact(POD)) != KubeObject.parse(compact(POD))) is False
 
 
-def test_what_python_asks_for_itself() -> None:
-    """When objects are copied, the attributes that Python tries should be no trouble."""
+def test_getattr_does_not_break_copying() -> None:
+    """When an object or its metadata is copied, it should produce an equal value despite the custom `__getattr__`."""
     obj = KubeObject.parse(b'{"metadata": {"name": "a", "labels": {"x": "y"}}}')
     assert obj.metadata.labels == {"x": "y"}
     assert copy.copy(obj.metadata) == obj.metadata
@@ -339,8 +345,8 @@ SECRET = b'{"metadata":{"name":"s","labels":{"app":"web"},"annotations":{"last":
     [copy.copy, copy.deepcopy, lambda one: pickle.loads(pickle.dumps(one))],
     ids=["copy", "deepcopy", "pickle"],
 )
-def test_ordinary_values(travel: Callable[[Any], Any], read: bool) -> None:
-    """When an object, its metadata or its labels are copied or pickled, they should come out equal, read or not."""
+def test_copies_and_pickles_are_equal(travel: Callable[[Any], Any], read: bool) -> None:
+    """When an object is copied or pickled, it should give an equal object, and copied labels should be a plain dict."""
     one = KubeObject.parse(SECRET)
     if read:
         assert one.metadata.labels == {"app": "web"}
@@ -353,7 +359,7 @@ def test_ordinary_values(travel: Callable[[Any], Any], read: bool) -> None:
 
 
 @pytest.mark.parametrize("client", ["kubernetes_asyncio", "kubernetes.aio"])
-async def test_labels_in_a_request(client: str) -> None:
+async def test_clients_can_serialize_metadata_values(client: str) -> None:
     """When an object's labels, annotations or finalizers are put into a client's request, they should be sent as they are."""
     package = pytest.importorskip(f"{client}.client")
     meta = KubeObject.parse(SECRET).metadata
@@ -376,16 +382,16 @@ async def test_labels_in_a_request(client: str) -> None:
         lambda labels: operator.delitem(labels, "app"),
     ],
 )
-def test_labels_are_shared(change: Callable[[Any], object]) -> None:
-    """When somebody changes the labels of a cached object in any way, it should be refused: all readers have the same."""
+def test_cached_labels_are_read_only(change: Callable[[Any], object]) -> None:
+    """When the labels of a cached object are modified, it should raise TypeError, because all readers share them."""
     one = KubeObject.parse(SECRET)
     with pytest.raises(TypeError, match="change a copy"):
         change(one.metadata.labels)
     assert one.metadata.labels == {"app": "web"}
 
 
-def test_it_reads_like_a_dict() -> None:
-    """When an object is used as a mapping, it should answer as the dict of the same JSON does."""
+def test_object_reads_like_a_dict() -> None:
+    """When an object is used as a mapping, it should behave like the dict of the same JSON."""
     one = KubeObject.parse(SECRET)
     whole = json.loads(SECRET)
     assert isinstance(one, Mapping)
@@ -426,15 +432,15 @@ def test_no_value_in_a_traceback_with_locals(use: Callable[[KubeObject], object]
         error = error.__context__
 
 
-def test_tools_that_write_out_a_mapping() -> None:
+def test_sentry_and_devtools_show_only_the_repr() -> None:
     """When Sentry or devtools show an object, as one of the local variables of a traceback, it should be as short as its repr."""
     one = KubeObject.parse(SECRET)
     assert one.__sentry_repr__() == "".join(one.__pretty__(fmt=repr, skip_exc=Exception)) == repr(one)
     assert "hunter2" not in repr(one)
 
 
-def test_what_carries_an_object() -> None:
-    """When an item or a deletion is printed, it should name the object and show nothing that a decoder has made of it."""
+def test_item_repr_hides_the_decoded_value() -> None:
+    """When an Item or a Deleted is printed, it should show only the type of the decoded value."""
     password = {"password": "hunter2"}
     for carrier in (Item("a/s", "u", "7", {}, password), Deleted("a/s", "u", "7", password)):
         assert "hunter2" not in repr(carrier)
@@ -444,7 +450,7 @@ def test_what_carries_an_object() -> None:
 
 @pytest.mark.parametrize("member", ["labels", "annotations", "namespace", "uid", "resourceVersion", "managedFields"])
 @pytest.mark.parametrize("value", ["null", "7", '{"a": null}', "nul", '"\\ud800"'])
-def test_parse_as_an_informer(member: str, value: str) -> None:
+def test_parse_accepts_what_an_informer_accepts(member: str, value: str) -> None:
     """When metadata has a null or a wrong type, `parse` should take what an informer takes, with the same identity."""
     raw = f'{{"metadata": {{"name": "a", "{member}": {value}}}}}'.encode()
     item = ItemDecoder(WIDGETS, 1 << 20, managed_fields=True).decode_tolerant(raw)

@@ -40,8 +40,8 @@ def entry(*problems: Problem, resource: Resource = NODEPOOLS, raw: bytes | None 
         ((), ""),
     ],
 )
-def test_path_text(path, text):
-    """When a path is shown, plain names should be joined by dots, and all others stand in brackets as JSON."""
+def test_path_text_quotes_special_names_in_brackets(path, text):
+    """When a field path is formatted, it should join plain names with dots and quote other names in brackets."""
     assert path_text(path) == text
     assert Problem(path, "1", "r").path_text == text
 
@@ -74,8 +74,8 @@ def test_excerpt_of_a_json_text_that_fits_is_equal_json(value, ascii_only):
 
 
 @pytest.mark.parametrize("text", ["0", "false", '""', "null", "[]", "{}", "true", "9007199254740993", "1e400", "NaN"])
-def test_value_stays_exactly_what_it_was(text):
-    """When a value is short, it should be shown as it stands in the object, also if it is falsy or no strict JSON."""
+def test_short_value_is_shown_unchanged(text):
+    """When a value is short, it should be shown unchanged, even if it is falsy or not strict JSON."""
     problem = Problem(("spec", "x"), text, "bad")
     assert problem.value == text
     assert str(problem) == f"spec.x is {text}: bad"
@@ -95,7 +95,7 @@ def test_value_stays_exactly_what_it_was(text):
     ],
     ids=["Go's", "capitals", "no escape", "after a backslash", "needed", "no new escape", "not ASCII", "fits now"],
 )
-def test_escapes_that_need_not_be(text: str, shown: str) -> None:
+def test_needless_escapes_are_decoded(text: str, shown: str) -> None:
     """When a value comes with escapes for printable characters, as Go writes `<`, it should be shown as it was typed."""
     problem = Problem(("spec", "x"), text, "bad")
     assert problem.value == shown
@@ -105,7 +105,7 @@ def test_escapes_that_need_not_be(text: str, shown: str) -> None:
 
 @given(st.text(alphabet='\\"u003c<&ab\x7fé', max_size=30).map(json.dumps))
 def test_a_shown_value_is_equal_json(text: str) -> None:
-    """When a value fits, what is shown should be an equal JSON text, whatever stands beside its escapes."""
+    """When a short value contains escapes, it should be shown as equivalent JSON."""
     for written in (text, text.replace("<", "\\u003c").replace("&", "\\u0026")):
         shown = Problem((), written, "bad").value
         if len(written) <= 120:
@@ -123,7 +123,7 @@ def test_problem_shortens_and_cleans_whatever_a_check_writes():
 
 
 def test_summary_names_each_field_with_value_and_reason_in_one_line():
-    """When several fields are bad, the summary should name each with its value and the reason, in one line."""
+    """When several fields are invalid, it should name each with its value and reason, in one line."""
     bad = entry(Problem(("spec", "a"), '"1"', "missing unit", DURATION), Problem(("spec", "b"), "0", "no string"))
     assert bad.summary == 'spec.a is "1": missing unit (expected: a duration such as 10m); spec.b is 0: no string'
     assert "clusters/pool-a exists but is quarantined: spec.a" in str(QuarantinedError(bad))
@@ -156,15 +156,15 @@ def test_to_dict_is_the_untouched_object_fresh_each_time():
     ],
     ids=["NaN", "lone surrogate", "no UTF-8", "control character", "5000 digits", "minus 5000 digits"],
 )
-def test_to_dict_reads_what_is_no_strict_json(spec, read):
-    """When the bytes are no strict JSON, it should still give the finalizer's owner what can be read."""
+def test_to_dict_tolerates_non_strict_json(spec, read):
+    """When the bytes are not strict JSON, it should still return the object, so that a finalizer can run."""
     found = entry(raw=b'{"metadata":{"name":"pool-a"},"nan":NaN,"spec":%b}' % spec).to_dict()
     assert found["metadata"] == {"name": "pool-a"}
     assert found["spec"] == read or found["spec"] != found["spec"]
 
 
 @pytest.mark.parametrize("raw", [b"{", b"[" * 100_000, b"[1]", b"\xff"])
-def test_to_dict_of_nothing_readable_is_a_clear_error(raw):
+def test_to_dict_names_the_key_of_an_unparsable_object(raw):
     """When the bytes hold no object, reading them should be an error that names the key."""
     with pytest.raises(ValueError, match="clusters/pool-a"):
         entry(raw=raw).to_dict()
@@ -180,8 +180,8 @@ def test_to_dict_after_the_bytes_were_dropped_says_so():
     assert isinstance(caught.value, InformerError)
 
 
-def test_annotations_are_left_to_the_bytes():
-    """When annotations are large, an entry should not keep them a second time beside the budget of the bytes."""
+def test_annotations_are_kept_only_in_the_raw_json():
+    """When an object is quarantined, it should drop the annotations from `metadata`, but return them from `to_dict`."""
     raw = b'{"metadata":{"name":"pool-a","annotations":{"big":"x"},"labels":{"a":"b"}}}'
     obj = KubeObject.parse(raw)
     bad = QuarantinedObject(NODEPOOLS, "pool-a", "", "1", (), NOW, NOW, 1, obj.metadata, raw)
@@ -222,8 +222,8 @@ def test_repr_has_neither_bytes_nor_values():
     ],
     ids=["none", "one", "many", "escape"],
 )
-def test_termination(finalizers: tuple[str, ...], words: str) -> None:
-    """When a bad object terminates, whoever has a finalizer on it should be named: it need not be this program."""
+def test_termination_names_the_finalizers(finalizers: tuple[str, ...], words: str) -> None:
+    """When a quarantined object is terminating, it should name the remaining finalizers."""
     metadata = ObjectMeta(finalizers=finalizers, deletion_timestamp="2026-01-01T00:00:00Z")
     assert evolve(entry(), metadata=metadata).termination == words
 
@@ -262,8 +262,8 @@ def test_nothing_of_a_sensitive_object_is_kept_but_metadata_and_paths():
     assert not [text for text in shown if planted in text]
 
 
-def test_a_check_of_ones_own_tells_what_a_sensitive_object_should_have():
-    """When a check is made for another format, its problems should say what is expected, as those of ready-made ones do."""
+def test_custom_check_shows_expected_for_a_sensitive_object():
+    """When a custom FieldCheck rejects a sensitive object, it should show what is expected and hide the value."""
     check = FieldCheck("data.tier", lambda raw: f"{raw!r} is no tier", "gold or silver")
     raw = b'{"metadata":{"name":"a"},"data":{"tier":"planted"}}'
     bad = entry(*check(KubeObject(raw, "a")), resource=SECRETS, raw=raw)
@@ -272,7 +272,7 @@ def test_a_check_of_ones_own_tells_what_a_sensitive_object_should_have():
     assert "planted" not in bad.summary
 
 
-def test_where_the_first_release_had_it():
+def test_pickles_with_the_old_module_name_load():
     """When a pickle or an import names the module that QuarantinedObject was released in, it should be found."""
     assert pickle.loads(b"cinformer.problems\nQuarantinedObject\n.") is QuarantinedObject
     assert pickle.loads(b"cinformer.problems\nContent\n.")(b"{}").raw == b"{}"
@@ -288,7 +288,7 @@ def test_expected_types_survive_a_pickle_that_has_none():
 
 
 @pytest.mark.parametrize("types", ["string", ("int",), (str,)])
-def test_expected_types_are_those_of_json(types):
-    """When the expected types are no tuple of JSON's names, the error should list those."""
+def test_unknown_expected_types_are_rejected(types):
+    """When `expected_types` is not a tuple of JSON type names, it should raise an error that lists the valid names."""
     with pytest.raises(ValueError, match="'string', 'integer'"):
         Problem(("spec",), "0", "no", expected_types=types)

@@ -30,7 +30,7 @@ PARSED = [
 
 
 @pytest.mark.parametrize(("text", "resource", "path"), PARSED, ids=[row[0] for row in PARSED])
-def test_parse(text: str, resource: Resource, path: str) -> None:
+def test_qualified_name_round_trips(text: str, resource: Resource, path: str) -> None:
     """When kubectl's full form is parsed, it should give the resource, its path, and the same text back."""
     assert Resource.parse(text) == resource
     assert Resource.parse(text).path() == path
@@ -56,15 +56,15 @@ def test_parse(text: str, resource: Resource, path: str) -> None:
         "...v1",
     ],
 )
-def test_refused_texts(text: str) -> None:
-    """When a text names no resource, it should be refused with the form that is wanted."""
+def test_parse_rejects_a_malformed_name(text: str) -> None:
+    """When a string is not a qualified resource name, it should be rejected with the expected form."""
     with pytest.raises(ValueError, match=r"plural\.version\.group|plain lower-case name"):
         Resource.parse(text)
 
 
 @pytest.mark.parametrize("part", ["", ".", "..", "a/b", "a b", "ä", "a%2f", "a?b", "NodePools"])
-def test_refused_parts(part: str) -> None:
-    """When a part could not stand in a URL path, it should be refused and named."""
+def test_part_that_is_not_url_safe_is_rejected(part: str) -> None:
+    """When a group, version or plural cannot be a URL path segment, it should be rejected by name."""
     with pytest.raises(ValueError, match="plural"):
         Resource("example.test", "v1", part)
     with pytest.raises(ValueError, match="version"):
@@ -96,22 +96,24 @@ def test_refused_parts(part: str) -> None:
         (Resource("", "v1", "pods"), "a", "b?watch=1", "/api/v1/namespaces/a/pods/b%3Fwatch%3D1"),
     ],
 )
-def test_path(resource: Resource, namespace: str | None, name: str | None, path: str) -> None:
-    """When a path is asked for, it should name the scope, and no name should reach beyond its own segment."""
+def test_path_includes_the_scope_and_escapes_the_name(
+    resource: Resource, namespace: str | None, name: str | None, path: str
+) -> None:
+    """When a URL path is built, it should include the namespace and keep the name within one segment."""
     assert resource.path(namespace, name) == path
 
 
 @pytest.mark.parametrize("step", [".", ".."])
-def test_path_steps(step: str) -> None:
-    """When a name is a step of a path, it should be refused: `namespaces/../pods` would be all pods."""
+def test_dot_segments_are_rejected(step: str) -> None:
+    """When a name is `.` or `..`, it should be rejected, because `namespaces/../pods` addresses all pods."""
     with pytest.raises(ValueError, match="not a valid namespace name"):
         Resource("", "v1", "pods").path(step)
     with pytest.raises(ValueError, match="not a valid object name"):
         Resource("", "v1", "pods").path("team-a", step)
 
 
-def test_path_without_a_name() -> None:
-    """When a name is empty, it should be refused: the path would be that of all objects, and a DELETE delete them all."""
+def test_empty_name_is_rejected() -> None:
+    """When a name is empty, it should be rejected, because a DELETE of that path would delete the whole collection."""
     with pytest.raises(ValueError, match="'' is not a valid object name"):
         Resource("", "v1", "pods").path("team-a", "")
 
@@ -134,8 +136,8 @@ NO_NAMESPACE = [
 
 
 @pytest.mark.parametrize("namespace", NO_NAMESPACE, ids=ascii)
-def test_no_namespace(namespace: str) -> None:
-    """When no namespace can have that name, it should be refused: the server would answer "no objects", for ever."""
+def test_invalid_namespace_name_is_rejected(namespace: str) -> None:
+    """When a namespace name is invalid, it should be rejected, because the server would return an empty list."""
     with pytest.raises(ValueError, match=re.escape(f"{namespace!r} is not a valid namespace name")) as error:
         Resource("", "v1", "pods").path(namespace)
     assert "one informer for each" in str(error.value)
@@ -143,15 +145,15 @@ def test_no_namespace(namespace: str) -> None:
 
 
 @pytest.mark.parametrize("namespace", [["a", "b"], [], ("a",), {"a"}, 1, 0, False, b"a"], ids=repr)
-def test_several_namespaces(namespace: object) -> None:
-    """When a namespace is no text, it should be refused, and say how several are followed."""
+def test_non_string_namespace_is_rejected(namespace: object) -> None:
+    """When a namespace is not a string, it should raise an error that explains how to watch several namespaces."""
     with pytest.raises(TypeError, match=r"the name of one namespace, or None for all, not .* one informer for each"):
         Resource("", "v1", "pods").path(namespace)  # type: ignore[arg-type]  # the mistake
 
 
 @given(st.text(max_size=70) | st.from_regex(r"[a-z0-9-]{1,64}", fullmatch=True))
-def test_namespaces_are_labels(namespace: str) -> None:
-    """When a namespace is taken, it should be a label of RFC 1123, as the server has it, or nothing."""
+def test_namespace_must_be_an_rfc_1123_label(namespace: str) -> None:
+    """When a namespace is validated, it should be accepted only if it is an RFC 1123 label or empty."""
     allowed = set("abcdefghijklmnopqrstuvwxyz0123456789-")
     label = len(namespace) <= 63 and set(namespace) <= allowed and not set(namespace[:1] + namespace[-1:]) & {"-"}
     try:
@@ -162,8 +164,8 @@ def test_namespaces_are_labels(namespace: str) -> None:
         assert label
 
 
-def test_namespace_of_a_cluster_scoped_resource() -> None:
-    """When a cluster-scoped resource gets a namespace, it should say that this makes no sense."""
+def test_cluster_scoped_resource_rejects_a_namespace() -> None:
+    """When a cluster-scoped resource is given a namespace, it should raise ValueError."""
     with pytest.raises(ValueError, match=r"nodes\.v1 is cluster-scoped, so it takes no namespace; omit 'team-a'"):
         Resource.parse("nodes.v1").path("team-a")
 
@@ -172,12 +174,12 @@ def test_namespace_of_a_cluster_scoped_resource() -> None:
     "name",
     ["nodes.v1", "resourceslices.v1.resource.k8s.io", "servicecidrs.v1.networking.k8s.io", "crds.v1.example.test"],
 )
-def test_built_in_scopes(name: str) -> None:
+def test_parse_knows_the_scope_of_built_in_resources(name: str) -> None:
     """When a resource is one of Kubernetes' own, its name should be enough to know that it is cluster-scoped."""
     assert Resource.parse(name).namespaced is (name == "crds.v1.example.test")
 
 
-def test_kind_is_only_a_word() -> None:
+def test_equality_ignores_the_kind() -> None:
     """When two resources differ in their kind alone, they should be equal."""
     one, other = Resource("", "v1", "pods", kind="Pod"), Resource("", "v1", "pods")
     assert one == other
@@ -196,6 +198,6 @@ def test_kind_is_only_a_word() -> None:
         (Resource("", "v1", "configmaps"), False),
     ],
 )
-def test_sensitive(resource: Resource, sensitive: bool) -> None:
+def test_core_secrets_are_always_sensitive(resource: Resource, sensitive: bool) -> None:
     """When a resource holds core Secrets, it should be sensitive whatever a caller says."""
     assert resource.sensitive is sensitive

@@ -16,14 +16,14 @@ from tests.docs.pages import page, tables
 CONSTANTS = {name: value for name, value in vars(resources).items() if isinstance(value, Resource)}
 
 
-def test_names() -> None:
+def test_constants_are_exported_and_named_after_their_plural() -> None:
     """When a constant is defined, it should be exported, and be named after its plural."""
     assert sorted(resources.__all__) == sorted(CONSTANTS)
     odd = [name for name, resource in CONSTANTS.items() if name.replace("_", "").lower() != resource.plural]
     assert odd == ["EVENTS_K8S_IO"]
 
 
-def test_equal_to_what_users_write() -> None:
+def test_constants_equal_constructed_resources() -> None:
     """When a user constructs or parses the same resource, it should equal the constant and have the same hash."""
     for constant in CONSTANTS.values():
         parts = (constant.group, constant.version, constant.plural)
@@ -41,7 +41,7 @@ def test_only_secrets_are_sensitive() -> None:
     assert [name for name, resource in CONSTANTS.items() if resource.sensitive] == ["SECRETS"]
 
 
-async def test_one_informer() -> None:
+async def test_constant_and_equal_resource_share_an_informer() -> None:
     """When a factory is asked for a constant and for the same resource written out, it should return one informer."""
     async with FakeApiServer() as server, server.api_client() as api, InformerFactory(api) as factory:
         assert factory.informer(resources.PODS) is factory.informer(Resource("", "v1", "pods"))
@@ -63,7 +63,7 @@ def test_the_official_client_has_the_same_paths() -> None:
     assert {path for path in listed - known if not path.startswith("/apis/autoscaling/v1/")} == set()
 
 
-def test_page() -> None:
+def test_reference_page_lists_every_constant() -> None:
     """When the reference lists the constants, each row should agree with its constant, and none should be missing."""
     (rows,) = tables(page("reference/resources")).values()
     assert [row[:4] for row in rows] == [

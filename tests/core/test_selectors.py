@@ -56,7 +56,7 @@ LABELS = {"app": "web", "tier": "", "example.test/zone": "a", "replicas": "12", 
         ("app in (in,notin,web)", True),
     ],
 )
-def test_label_selectors(text: str, expected: bool):
+def test_label_selectors_match_as_on_the_server(text: str, expected: bool):
     """When labels are matched, it should agree with the API server's rules."""
     assert compile_label_selector(text)(LABELS) is expected
 
@@ -92,8 +92,8 @@ def test_label_selectors(text: str, expected: bool):
         "app=web\n,=",
     ],
 )
-def test_bad_label_selectors(text: str):
-    """When the text is no label selector, it should raise ValueError naming it."""
+def test_invalid_label_selector_is_rejected(text: str):
+    """When a label selector is malformed, it should raise a ValueError that quotes it."""
     with pytest.raises(ValueError) as caught:
         compile_label_selector(text)
     assert repr(text) in str(caught.value)
@@ -121,14 +121,14 @@ def test_equality_is_a_subset_test(wanted: dict[str, str], labels: dict[str, str
 
 
 @given(st.text(alphabet="ab=!(),<> in\\./", max_size=20))
-def test_any_text_is_judged(text: str):
+def test_any_string_compiles_or_raises_value_error(text: str):
     """When any text is given, it should compile or raise ValueError, nothing else."""
     for compiler in (compile_label_selector, compile_field_selector):
         with contextlib.suppress(ValueError):
             assert isinstance(compiler(text)({"a": "b"}), bool)
 
 
-def test_compiled_once():
+def test_compiled_selectors_are_cached():
     """When the same text comes again, it should return the same function."""
     assert compile_label_selector("app=web") is compile_label_selector("app=web")
 
@@ -159,21 +159,21 @@ OBJECT = {
         ("metadata.name.deeper=x", False),
     ],
 )
-def test_field_selectors(text: str, expected: bool):
+def test_field_selectors_compare_strings_at_a_path(text: str, expected: bool):
     """When an object is matched, it should compare text at the dotted path, a missing field being empty."""
     assert compile_field_selector(text)(OBJECT) is expected
 
 
 @pytest.mark.parametrize("text", ["metadata.name", "=x", "a=b=c", r"a=\x", "a=b\\", "a<b", "a!b"])
-def test_bad_field_selectors(text: str):
-    """When the text is no field selector, it should raise ValueError naming it."""
+def test_invalid_field_selector_is_rejected(text: str):
+    """When a field selector is malformed, it should raise a ValueError that quotes it."""
     with pytest.raises(ValueError) as caught:
         compile_field_selector(text)
     assert repr(text) in str(caught.value)
 
 
-def test_fields_that_are_left_out_when_false():
-    """When nodes are asked for that take pods, those that do not say otherwise should be among them, as on the server."""
+def test_omitted_boolean_field_matches_false():
+    """When a boolean such as `spec.unschedulable` is omitted, it should match `false`, as on the API server."""
     schedulable = compile_field_selector("spec.unschedulable=false")
     assert schedulable({"metadata": {"name": "a"}})
     assert schedulable({"spec": {"unschedulable": False}})

@@ -32,7 +32,7 @@ async def test_tasks_begin_later_and_in_order() -> None:
         assert log == [task.get_name() for task in tasks] == [task.result() for task in tasks]
 
 
-async def test_the_factory_of_the_program() -> None:
+async def test_custom_task_factory_sees_each_task() -> None:
     """When a tracer has a task factory, it should see each task; one that is cancelled at once should never begin, nor warn."""
     loop, log, made = asyncio.get_running_loop(), list[str](), list[Any]()
     inner = loop.get_task_factory() or (lambda loop, coro, **options: asyncio.Task(coro, loop=loop, **options))
@@ -57,8 +57,8 @@ async def test_a_handler_waits_for_its_registration() -> None:
         assert len(seen) == 1
 
 
-async def test_a_manager_with_an_election_stops_from_a_run() -> None:
-    """When a run begins by stopping its manager, that should end at once and give the lease to the next candidate."""
+async def test_stop_from_a_reconcile_releases_the_lease() -> None:
+    """When a reconcile stops its Manager, it should stop promptly and release the Lease to the next candidate."""
     clock = asyncio.get_running_loop().time
 
     async def reconcile(_obj: KubeObject, _context: Context) -> None:

@@ -1,4 +1,4 @@
-"""A client certificate that is refused, and the program of the page about it, which gives a running client another one."""
+"""Rejected client certificates, and the guide's program that renews the certificate of a running client."""
 
 from __future__ import annotations
 
@@ -86,8 +86,8 @@ def names(informer: SharedInformer[Any]) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["TLS 1.2", "TLS 1.3"])
-async def test_refused_by_the_handshake(world: World, client: str, version: ssl.TLSVersion):
-    """When a server takes a certificate no more, an informer should say so, wait, and go on once the client was renewed."""
+async def test_informer_recovers_from_a_rejected_certificate(world: World, client: str, version: ssl.TLSVersion):
+    """When the server rejects the client certificate, it should report that, back off, and resume after a renewal."""
     first, second = world.old.issue("first"), world.new.issue("second")
     world.install(first)
     renew = renewing(client, world.kubeconfig)
@@ -153,8 +153,8 @@ async def refusing(context: ssl.SSLContext, port: int) -> AsyncIterator[None]:
             serving.cancel()
 
 
-async def test_expired(world: World, client: str):
-    """When a certificate has expired, an informer should name what TLS says about it, and start once there is another."""
+async def test_expired_certificate_is_reported_until_renewal(world: World, client: str):
+    """When the client certificate has expired, it should report the TLS alert, and sync after a renewal."""
     world.install(world.old.issue("late", seconds=-60.0))
     context = world.old.server_context()
     context.maximum_version = ssl.TLSVersion.TLSv1_2  # here the client reads the alert before it sends a request
@@ -174,8 +174,8 @@ async def test_expired(world: World, client: str):
         assert set(world.front.peers) == {"fresh"}
 
 
-async def test_renewed_after_a_401(world: World, client: str):
-    """When the server answers 401, `on_unauthorized` may renew the client, and the next attempt should have the new one."""
+async def test_on_unauthorized_can_renew_the_certificate(world: World, client: str):
+    """When `on_unauthorized` renews the client after a 401, it should retry with the new certificate."""
     world.install(world.old.issue("first"))
     renew = renewing(client, world.kubeconfig)
     async with await open_configured(client, str(world.kubeconfig)) as api:
@@ -198,8 +198,10 @@ async def test_renewed_after_a_401(world: World, client: str):
 
 @pytest.mark.long
 @pytest.mark.parametrize("put", [World.install, World.embed])
-async def test_renewed_in_time(world: World, client: str, put: Callable[[World, Issued], None]):
-    """When a client is renewed before anything is refused, the open watch should go on with the new one, and nothing be lost."""
+async def test_watch_resumes_with_a_renewed_certificate(
+    world: World, client: str, put: Callable[[World, Issued], None]
+):
+    """When a certificate is renewed while still valid, it should resume the watch with the new one and not relist."""
     put(world, world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
         async with SharedInformer(ApiListerWatcher(api, PODS)) as informer:
@@ -237,8 +239,8 @@ async def one_on_its_way(api: Any) -> AsyncIterator[Callable[[Coroutine[Any, Any
     go_on.set()
 
 
-async def test_renewed_while_a_list_is_on_its_way(world: World, client: str):
-    """When a client is renewed before a LIST has its connection, it should be a broken connection, which is tried again."""
+async def test_renewal_during_a_list_is_a_connection_error(world: World, client: str):
+    """When a client is renewed while a list is connecting, it should raise a connection error, and a retry succeeds."""
     world.install(world.old.issue("first"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
         source = ApiListerWatcher(api, PODS)
@@ -251,8 +253,8 @@ async def test_renewed_while_a_list_is_on_its_way(world: World, client: str):
         await source.list(ListOptions())
 
 
-async def test_renewed_while_an_eviction_is_on_its_way(world: World, client: str):
-    """When a client is renewed before an eviction has its connection, it should be refused as transient, and nobody be evicted."""
+async def test_renewal_during_an_eviction_is_a_transient_failure(world: World, client: str):
+    """When a client is renewed while an eviction is connecting, it should report a transient failure and evict no pod."""
     world.install(world.old.issue("first"))
     pod = PodRef.of(world.server.get(PODS, "a"))
     async with await open_configured(client, str(world.kubeconfig)) as api:
@@ -267,8 +269,8 @@ async def test_renewed_while_an_eviction_is_on_its_way(world: World, client: str
         assert (await evict(api, pod)).outcome is Outcome.EVICTED
 
 
-async def test_an_error_of_the_clients_own(world: World, client: str):
-    """When a client raises such an error by itself, with the session it had, it should stay what it is: a bug."""
+async def test_client_bug_is_not_mistaken_for_a_renewal(world: World, client: str):
+    """When a client raises AssertionError although its session was not replaced, it should propagate that error."""
     world.install(world.old.issue("first"))
 
     async def raises(*_: Any) -> None:
@@ -286,8 +288,8 @@ async def test_an_error_of_the_clients_own(world: World, client: str):
             await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
 
 
-async def test_files_that_do_not_fit(world: World, client: str):
-    """When a file is only half replaced, renewing should be an error, and the client go on with what it has."""
+async def test_mismatched_key_fails_the_renewal_and_keeps_the_client(world: World, client: str):
+    """When the new certificate does not match the key, it should fail the renewal and keep the old certificate."""
     first, second = world.old.issue("first"), world.old.issue("second")
     world.install(first)
     async with await open_configured(client, str(world.kubeconfig)) as api:

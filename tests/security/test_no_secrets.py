@@ -1,4 +1,4 @@
-"""Tokens and the content of Secrets are planted everywhere; nothing that an informer lets out may have one in it."""
+"""No log record, error or other output of an informer contains a token or the content of a Secret."""
 
 from __future__ import annotations
 
@@ -161,8 +161,8 @@ async def follow(
 @pytest.mark.long
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
 @pytest.mark.parametrize("judge", JUDGES)
-async def test_judging(judge: str, resource: Resource):
-    """When every Secret is refused, whatever refuses it, nothing of its content should come out."""
+async def test_quarantined_secret_is_not_leaked(judge: str, resource: Resource):
+    """When any check or decoder rejects a Secret, it should reveal none of the Secret's content."""
     outlet = Outlet()
     await follow(resource, outlet, JUDGES[judge], lambda _: None)
     assert not outlet.leaks
@@ -171,8 +171,8 @@ async def test_judging(judge: str, resource: Resource):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("verb", "answers"), [("list", LISTS), ("watch", WATCHES)], ids=["list", "watch"])
-async def test_answers(verb: str, answers: dict[str, Fault]):
-    """When a request for Secrets is answered by anything, neither a Secret nor the client's token should come out."""
+async def test_faulty_responses_leak_neither_secrets_nor_tokens(verb: str, answers: dict[str, Fault]):
+    """When a request for Secrets gets a faulty response, it should reveal neither a Secret nor the client's token."""
     outlet = Outlet()
     rules = []
 
@@ -202,7 +202,7 @@ async def quote_later(*seen: object) -> None:
 
 
 @pytest.mark.parametrize("resource", [SECRETS, TOKENS], ids=str)
-async def test_functions_that_raise(resource: Resource):
+async def test_callback_errors_are_logged_without_secret_values(resource: Resource):
     """When an index function or a handler raises over a Secret, the log should say which function, and where, and no value."""
     outlet = Outlet()
     async with FakeApiServer([resource]) as server, server.api_client(token=TOKEN) as client:
@@ -227,8 +227,8 @@ async def test_functions_that_raise(resource: Resource):
     assert "in quote" in said
 
 
-async def test_the_outlet_sees_a_leak():
-    """When the very same happens with a resource that is not sensitive, the value should come out: the test can fail."""
+async def test_leak_detector_finds_a_non_sensitive_value():
+    """When a resource is not sensitive, it should reveal the value, which proves that these tests can detect a leak."""
     plain = Resource("example.test", "v1", "tokens", kind="Token")
     outlet = Outlet()
     async with FakeApiServer([plain]) as server, server.api_client() as client:
@@ -239,7 +239,7 @@ async def test_the_outlet_sees_a_leak():
     assert outlet.leaks
 
 
-def test_values():
+def test_reprs_and_errors_omit_the_content():
     """When an object is shown or cannot be used, its content should not be in the text."""
     outlet = Outlet()
     raw = to_bytes(secret("a"))
@@ -269,8 +269,8 @@ def test_values():
     ],
 )
 @pytest.mark.parametrize("code", [401, 403, 407, 500, 503])
-async def test_credentials_that_are_repeated(said: str, code: int):
-    """When a proxy repeats the client's credentials in its answer, they should not come out with it."""
+async def test_echoed_credentials_are_redacted(said: str, code: int):
+    """When a proxy echoes the client's credentials in its response, it should redact them in the error."""
     outlet = Outlet()
     resource = Resource("", "v1", "pods", kind="Pod")
     async with FakeApiServer([resource]) as server, server.api_client(token=TOKEN) as client:
@@ -283,7 +283,7 @@ async def test_credentials_that_are_repeated(said: str, code: int):
     assert not outlet.leaks
 
 
-def test_what_is_planted():
-    """When a secret is planted, all its spellings should be looked for."""
+def test_sample_secret_contains_every_planted_value():
+    """When the sample Secret is serialized, it should contain every value that the tests search for, except the token."""
     texts = to_bytes(secret("a")).decode()
     assert all(planted in texts for planted in PLANTED if planted != TOKEN)

@@ -1,4 +1,4 @@
-"""A redirect is no answer and is not followed: nothing at its end becomes the cache, and nothing of a request reaches it."""
+"""Redirects are not followed: the target receives no request, and its data never reaches the cache."""
 
 from __future__ import annotations
 
@@ -132,7 +132,9 @@ ASK: dict[str, Callable[[Any], Awaitable[None]]] = {"list": ask_list, "watch": a
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
 @pytest.mark.parametrize("verb", ASK)
-async def test_another_host(client: str, code: int, verb: str, ours: FakeApiServer, theirs: Stranger):
+async def test_redirect_to_another_host_is_not_followed(
+    client: str, code: int, verb: str, ours: FakeApiServer, theirs: Stranger
+):
     """When a request is redirected to another host, it should be an error that names it, and nothing be sent there."""
     ours.faults.add(match(verb), redirect(code, f"{theirs.url}/login?state=s3cret"))
     async with loaded(client, ours.url) as api:
@@ -148,8 +150,8 @@ async def test_another_host(client: str, code: int, verb: str, ours: FakeApiServ
 
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("code", CODES)
-async def test_an_eviction(client: str, code: int, ours: FakeApiServer, theirs: Stranger):
-    """When an eviction is redirected to a page that answers 200, it should be refused, and nothing be sent there."""
+async def test_redirected_eviction_fails(client: str, code: int, ours: FakeApiServer, theirs: Stranger):
+    """When an eviction is redirected to a page that responds with 200, it should fail and send nothing there."""
     ours.faults.add(match("create"), redirect(code, f"{theirs.url}/login"))
     async with loaded(client, ours.url) as api:
         result = await evict(api, PodRef(name="a", namespace="default", uid="u"))
@@ -162,8 +164,8 @@ async def test_an_eviction(client: str, code: int, ours: FakeApiServer, theirs: 
 
 
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
-async def test_what_is_asked_before_an_eviction(client: str, ours: FakeApiServer, theirs: Stranger):
-    """When the question for the version of evictions is redirected, nothing should be sent there either."""
+async def test_redirected_eviction_discovery_is_not_followed(client: str, ours: FakeApiServer, theirs: Stranger):
+    """When the discovery of the Eviction API's version is redirected, it should send nothing to the target."""
     ours.faults.add(match(), redirect(302, theirs.url))
     ours.faults.add(match("create"), faults.status_answer(429, "TooManyRequests", "later"))
     async with loaded(client, ours.url) as api:
@@ -174,8 +176,8 @@ async def test_what_is_asked_before_an_eviction(client: str, ours: FakeApiServer
 
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("method", ["POST", "PATCH"])
-async def test_an_event(client: str, method: str, ours: FakeApiServer, theirs: Stranger):
-    """When a write is redirected, as that of an Event about a bad object, neither its body nor its headers should go on."""
+async def test_redirected_write_is_not_followed(client: str, method: str, ours: FakeApiServer, theirs: Stranger):
+    """When a POST or PATCH is redirected, it should send neither its body nor its headers to the target."""
     ours.faults.add(match(), redirect(307, theirs.url))
     async with loaded(client, ours.url) as api:
         with pytest.raises(Exception, match="redirected to"):
@@ -209,7 +211,9 @@ async def certified(client: str, ours: FakeApiServer, authority: Authority) -> A
 @pytest.mark.long
 @pytest.mark.parametrize("client", [*CLIENTS, *SENDERS])
 @pytest.mark.parametrize("verb", [*ASK, "evict"])
-async def test_a_client_certificate(client: str, verb: str, ours: FakeApiServer, authority: Authority):
+async def test_client_certificate_is_not_presented_to_the_target(
+    client: str, verb: str, ours: FakeApiServer, authority: Authority
+):
     """When a client has a certificate, it should be presented to its server, and to no other."""
     async with certified(client, ours, authority) as (theirs, front, api):
         ours.faults.add(match("create" if verb == "evict" else verb), redirect(307, theirs.url))
@@ -224,8 +228,8 @@ async def test_a_client_certificate(client: str, verb: str, ours: FakeApiServer,
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-async def test_the_stranger_sees_what_comes(client: str, ours: FakeApiServer, authority: Authority):
-    """When the same client follows a redirect, for a request that is not ours, all of it should be seen: the tests can fail."""
+async def test_target_records_a_followed_redirect(client: str, ours: FakeApiServer, authority: Authority):
+    """When the caller's own request follows a redirect, it should be recorded, which proves that these tests can fail."""
     async with certified(client, ours, authority) as (theirs, _, api):
         await ask_list(api)  # from here on the session asks before it follows
         ours.faults.add(match("list"), redirect(307, theirs.url))
@@ -245,8 +249,10 @@ async def test_the_stranger_sees_what_comes(client: str, ours: FakeApiServer, au
     "settings",
     [{"retries": 2}, {"retries": 2, "client_go_retries": True}, {"client_session_kwargs": {"trace_configs": []}}],
 )
-async def test_settings_of_the_official_client(client: str, settings: Any, ours: FakeApiServer, theirs: Stranger):
-    """When the client repeats requests by itself or has traces of its own, nothing should be sent there all the same."""
+async def test_client_retries_and_traces_do_not_enable_redirects(
+    client: str, settings: Any, ours: FakeApiServer, theirs: Stranger
+):
+    """When the client has its own retries or trace configs, it should still send nothing to the redirect's target."""
     ours.faults.add(match("list"), redirect(302, theirs.url), times=None)
     async with loaded(client, ours.url, **settings) as api:
         with pytest.raises(ApiError, match="302 Redirected"):
@@ -255,8 +261,8 @@ async def test_settings_of_the_official_client(client: str, settings: Any, ours:
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-async def test_a_new_session(client: str, ours: FakeApiServer, theirs: Stranger):
-    """When the client gets a new session, as for a new certificate, that one should be watched as well, once."""
+async def test_new_session_also_rejects_redirects(client: str, ours: FakeApiServer, theirs: Stranger):
+    """When the client's session is replaced, it should still reject redirects, with one trace config per session."""
     async with loaded(client, ours.url) as api:
         for _ in range(3):
             await ask_list(api)
@@ -286,8 +292,8 @@ class PassingMore(Passing):
         return self._inner.rest_client
 
 
-async def test_a_wrapped_client(ours: FakeApiServer, theirs: Stranger):
-    """When a client is wrapped, the answer should be refused at least; with `rest_client` nothing should be sent there."""
+async def test_wrapped_client_rejects_a_redirected_response(ours: FakeApiServer, theirs: Stranger):
+    """When a client is wrapped, it should reject a redirected response, and not follow it if `rest_client` is exposed."""
     ours.faults.add(match(), redirect(302, theirs.url), times=None)
     pod = PodRef(name="a", namespace="default", uid="u")
     async with loaded("kubernetes_asyncio", ours.url) as api:
@@ -313,7 +319,7 @@ async def test_a_wrapped_client(ours: FakeApiServer, theirs: Stranger):
         ("", "http://127.0.0.1:"),
     ],
 )
-async def test_where_to(location: str, shown: str, ours: FakeApiServer):
+async def test_redirect_error_names_only_the_origin(location: str, shown: str, ours: FakeApiServer):
     """When a redirect leads anywhere, within its host as well, the error should name scheme, host and port, and no more."""
     ours.create(PODS, {"metadata": {"name": "a"}})
     ours.faults.add(match("list"), redirect(302, location))
@@ -328,7 +334,7 @@ async def test_where_to(location: str, shown: str, ours: FakeApiServer):
 
 
 async def test_no_connection_is_left_behind(ours: FakeApiServer):
-    """When redirects with long pages are refused, their connections should be closed."""
+    """When a redirect with a large body is rejected, it should close the connection."""
     page = faults.Answer(302, b"x" * 10_000_000, headers={"Location": "/login"})
     ours.faults.add(match("list"), page, times=3)
     async with loaded("kubernetes_asyncio", ours.url) as api:
@@ -338,7 +344,7 @@ async def test_no_connection_is_left_behind(ours: FakeApiServer):
         await ours.wait_until(lambda: ours.open_connections == 0)
 
 
-async def test_other_requests_of_the_client(ours: FakeApiServer):
+async def test_callers_own_requests_still_follow_redirects(ours: FakeApiServer):
     """When a program uses the session for itself, redirects should be followed there as before."""
     ours.create(PODS, {"metadata": {"name": "a"}})
     async with loaded("kubernetes_asyncio", ours.url) as api:

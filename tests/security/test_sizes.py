@@ -1,4 +1,4 @@
-"""Answers without an end: each is cut off at a known size, whatever part of it never ends."""
+"""An endless response is cut off at a known size, whichever part of it is endless."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ LISTS = {
 
 
 @pytest.mark.parametrize("answer", LISTS)
-async def test_a_list_without_end(answer: str):
+async def test_endless_list_response_is_cut_off(answer: str):
     """When a LIST never ends, in whatever part, it should be an error after a bounded number of bytes."""
     if answer == "headers" and Version(aiohttp.__version__) < Version("3.13.4"):
         pytest.skip("aiohttp before 3.13.4 reads any number of headers")
@@ -108,7 +108,7 @@ async def test_a_list_without_end(answer: str):
     [(OK + b'\r\n{"type":"ADDED","object":{"metadata":{"name":"big"},"x":"', b"x"), (OK + b"\r\n", b"x")],
     ids=["an object", "no event"],
 )
-async def test_a_line_without_end(begin: bytes, again: bytes):
+async def test_endless_watch_line_is_cut_off(begin: bytes, again: bytes):
     """When a line of a watch never ends, it should be an error near `max_object_bytes`."""
     endless = Endless(begin, again)
     async with endless.source(max_object_bytes=MIB) as source:
@@ -119,8 +119,10 @@ async def test_a_line_without_end(begin: bytes, again: bytes):
     assert endless.sent < 16 * MIB
 
 
-async def test_errors_do_not_keep_answers():
-    """When answers are given up or refused again and again, the errors should not hold them in memory."""
+async def test_errors_do_not_retain_response_bodies():
+    """When responses are repeatedly abandoned or rejected, it should not keep their bodies in memory through the
+    errors.
+    """
     body = page(*({"metadata": {"name": "p", "namespace": "b"}, "spec": {"x": "y" * 10_000}} for _ in range(300)))
     answers = {
         "too large": faults.Answer(200, body),
@@ -155,7 +157,7 @@ async def test_errors_do_not_keep_answers():
             assert grown < len(body) / 10, name
 
 
-async def test_a_page_that_is_just_small_enough():
+async def test_list_at_the_size_limit_is_accepted():
     """When a page is as large as it may be, it should be read."""
     body = page(*({"metadata": {"name": f"p{n}", "namespace": "b", "resourceVersion": "1"}} for n in range(100)))
     async with FakeApiServer([PODS]) as server, server.api_client() as client:
@@ -171,7 +173,7 @@ async def test_a_page_that_is_just_small_enough():
 
 
 async def test_the_quarantine_is_bounded():
-    """When very many large objects are bad, again and again, the kept bytes should stay within the limit."""
+    """When many large objects are repeatedly quarantined, it should keep at most `max_bytes` of their content."""
     numbers: Iterator[int] = count()
 
     def large(version: str) -> bytes:

@@ -80,8 +80,10 @@ async def url(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("package", ["connect", *CLIENTS, *SENDERS])
-async def test_any_request(url: str, package: str, tmp_path: Path) -> None:
-    """When a request fails, no frame and no exception should hold the token; with `connect`, nor those of the program's own."""
+async def test_failed_request_leaves_no_token_in_the_traceback(url: str, package: str, tmp_path: Path) -> None:
+    """When a request fails, including the caller's own through `connect`, it should leave the token in no frame or
+    exception.
+    """
     requests = dict(REQUESTS)
     async with AsyncExitStack() as stack:
         if package == "connect":
@@ -100,7 +102,7 @@ async def test_any_request(url: str, package: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("url", ["down", "401"], indirect=True)
-async def test_the_password_of_a_proxy(url: str) -> None:
+async def test_proxy_password_is_not_in_errors(url: str) -> None:
     """When a proxy is down or refuses the tunnel, its password should not be in the errors."""
     async with open_client("kubernetes_asyncio", url.replace("http", "https"), token=TOKEN) as api:
         api.rest_client.proxy = url.replace("//", f"//me:{PASSWORD}@")
@@ -113,7 +115,7 @@ async def test_the_password_of_a_proxy(url: str) -> None:
 @pytest.mark.parametrize("url", ["down", "401", "no HTTP"], indirect=True)
 @pytest.mark.parametrize("scheme", ["http", "https"])
 @pytest.mark.parametrize("place", ["URL", "header"])
-async def test_the_proxy_of_a_borrowed_client(url: str, scheme: str, place: str) -> None:
+async def test_proxy_password_of_a_blocking_client_is_not_in_errors(url: str, scheme: str, place: str) -> None:
     """When the proxy of a blocking client fails, its password should not be in the errors."""
     settings = {"proxy": url.replace("//", f"//me:{PASSWORD}@")}
     if place == "header":
@@ -125,8 +127,8 @@ async def test_the_proxy_of_a_borrowed_client(url: str, scheme: str, place: str)
 
 
 @pytest.mark.parametrize("url", ["401"], indirect=True)
-async def test_a_renewal_that_fails(url: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When `on_unauthorized` raises, the logged traceback should not hold the refused token."""
+async def test_failed_renewal_does_not_log_the_token(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When `on_unauthorized` raises, it should keep the rejected token out of the logged traceback."""
 
     async def fail() -> None:
         raise OSError
@@ -137,8 +139,8 @@ async def test_a_renewal_that_fails(url: str, caplog: pytest.LogCaptureFixture) 
     assert [leaks(record.exc_info[1]) for record in caplog.records] == [[]]
 
 
-async def test_a_bug_in_a_client_of_the_program() -> None:
-    """When a program's own client has a bug, the error should still say where, and an error being handled keep its frames."""
+async def test_custom_client_error_keeps_its_location() -> None:
+    """When a custom client raises, it should still show where, and keep the traceback of an exception being handled."""
 
     class Client:
         async def call_api(self, *_: Any, **__: Any) -> None:
