@@ -94,13 +94,16 @@ class EvictionMetrics:
                 self._released.popitem(last=False)
 
     def passed(self, key: Hashable, *, blocked: bool) -> None:
-        """Record the end of an attempt. If the key had been released and is no longer blocked, record its resume
-        latency.
+        """Record the end of an attempt. If the key was released in the last ten minutes and is no longer blocked,
+        record its resume latency.
         """
         with self._lock:
             since = self._released.get(key) if blocked else self._released.pop(key, None)
-        if since is not None and not blocked:
-            self._resumed.observe(self._throttle.now() - since)
+        if since is None or blocked:
+            return
+        latency = self._throttle.now() - since
+        if latency <= _FORGOTTEN:
+            self._resumed.observe(latency)
 
 
 @frozen

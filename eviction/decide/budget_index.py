@@ -89,7 +89,8 @@ class BudgetIndex:
 
     The index never relies on its cache alone. Every `probe_every` seconds, one pod of each blocking PDB is tried,
     with the pods taking turns. If that eviction succeeds, the other pods are tried too. So even if the PDB watch
-    stops working, no pod waits for longer than one interval.
+    stops working, no pod waits for longer than one interval. The exception is a pod that several PDBs select, which
+    can wait for the throttle's `max_interval`.
 
     A rejected eviction can have a useful side effect: KubeVirt's webhook, for example, starts a live migration. For
     that reason, if a PDB requires all of its pods to be healthy, each of those pods is tried once immediately, and

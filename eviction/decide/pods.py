@@ -129,7 +129,9 @@ def pods_to_evict(
     for the whole node unless an argument allows that loss.
 
     Args:
-        pods: The complete pod objects of the node, as an informer or a client returns them.
+        pods: The complete pod objects of the node, as an informer's objects, a client's `V1Pod`s or dicts. An emptyDir
+            volume goes unnoticed in an object that has no `spec`, so with pykube-ng, pass `pod.obj`. With the dynamic
+            client of `kubernetes`, pass `pod.to_dict()`, or static pods are not recognized.
         force: Also select unmanaged pods, which no controller will recreate.
         delete_emptydir_data: Also select pods with an emptyDir volume, whose data will be lost.
 

@@ -260,7 +260,7 @@ class _Attempt:
         """Send one eviction for each pod. Cancel the requests that are still unfinished when the deadline expires."""
         import asyncio  # noqa: PLC0415 - keeps `import eviction` cheap
 
-        results: dict[PodRef, EvictResult] = {}
+        results = {pod: EvictResult(pod, Outcome.TERMINATING) for pod in pods if pod.terminating}
         slots = asyncio.Semaphore(self.concurrency)
         clock = asyncio.get_running_loop().time
 
@@ -268,14 +268,15 @@ class _Attempt:
             async with slots:
                 began = clock()
                 result = results[pod] = await evict(self.client, pod, grace_period=self.grace_period)
-                if self.metrics is not None and result.outcome is not Outcome.TERMINATING:
+                if self.metrics is not None:
                     kind = result.outcome if result.refusal is None else result.refusal.kind
                     self.metrics.attempted(kind, clock() - began)
 
         try:
             async with asyncio.timeout(self.deadline.remaining()) as limit, asyncio.TaskGroup() as group:  # noqa: TID251 - the start order of the tasks does not matter
                 for pod in pods:
-                    group.create_task(one(pod))
+                    if not pod.terminating:
+                        group.create_task(one(pod))
         except TimeoutError:
             if not limit.expired():
                 raise

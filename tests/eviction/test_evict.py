@@ -463,3 +463,12 @@ async def test_the_message_omits_an_unknown_pdb_name(throttle) -> None:
     """When the server does not name the PDB, it should describe the block without a name."""
     result = await evict_node(FakeApi({"web-0": status(429, BUDGET_TEXT)}), "n1", [pod("web-0")], throttle=throttle)
     assert result.message == "n1: 1 pod not evicted: default/web-0 (disruption budget allows no disruption)"
+
+
+async def test_terminating_pod_is_not_reported_as_blocked_at_the_deadline(throttle) -> None:
+    """When the deadline expires while slow requests fill every slot, it should report a terminating pod as such."""
+    api = FakeApi({"a": lambda: asyncio.sleep(25)})
+    deadline = Deadline.since(START, 10, now=START, clock=asyncio.get_running_loop().time)
+    pods = [pod("a"), pod("b", terminating=True)]
+    result = await evict_node(api, "n1", pods, throttle=throttle, deadline=deadline, concurrency=1)
+    assert outcomes(result) == {"a": "transient", "b": "terminating"}

@@ -77,3 +77,14 @@ def test_two_on_one_registry_are_refused() -> None:
     EvictionMetrics(registry, throttle=throttle)
     with pytest.raises(ValueError, match="Duplicated"):
         EvictionMetrics(registry, throttle=throttle)
+
+
+@pytest.mark.parametrize(("seconds", "recorded"), [(600, 600), (601, 0)])
+def test_old_release_is_not_recorded_as_a_resume_latency(throttle, clock, seconds, recorded) -> None:
+    """When a node's next successful attempt is over ten minutes after its release, it should record no latency."""
+    registry = CollectorRegistry()
+    metrics = EvictionMetrics(registry, throttle=throttle)
+    metrics.released("n1")
+    clock.advance(seconds)
+    metrics.passed("n1", blocked=False)
+    assert registry.get_sample_value("eviction_resume_latency_seconds_sum") == recorded
