@@ -215,7 +215,8 @@ class Controller(Runner, Generic[M]):
         """Register a function that discards in-memory state about a deleted object.
 
         The function is called after the object's last reconcile. It misses deletions that happen while this process
-        is not the leader, so use `finalizer` for cleanup that must not be skipped.
+        is not the leader, so use `finalizer` for cleanup that must not be skipped. It is also called for an object that
+        still exists, but no longer matches the informer's selectors.
 
         Args:
             function: A plain function that receives the object's last known state. It replaces any function that was
@@ -417,7 +418,8 @@ class Controller(Runner, Generic[M]):
     def _on_removed(self, change: Removed[Any]) -> None:
         if self.started:
             self._unselected.on_removed(change)
-            if self._on_deleted:
+            # An object that was never valid was never reconciled, and has no state to pass to `on_deleted`.
+            if self._on_deleted and not isinstance(change.object, QuarantinedObject):
                 self._deleted.setdefault(change.object.key, []).append(change.object)
 
     def _forget_deleted(self, key: str) -> None:

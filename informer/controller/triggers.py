@@ -68,7 +68,7 @@ class Triggers:
         """Add a handler to an informer that enqueues `keys(obj)` for each object that changes.
 
         `keys` receives the object as the cache stores it. For a quarantined object, it receives the
-        `QuarantinedObject` if `reads_withheld` is true, and otherwise the last valid state, if any. `changed`
+        last valid state, if any, and also the `QuarantinedObject` if `reads_withheld` is true. `changed`
         receives the model's instance if there is a model. `on_removed` is called for each object that leaves the
         cache. `changed` cannot suppress an update for whose old and new object `always_counts` is true.
         """
@@ -107,7 +107,7 @@ class Triggers:
 
         self.listens_to.append(informer)
         handler = informer.add_stored_handler(handle, f"controller {self.name}")
-        if reads_withheld and on_removed is None:  # `on_removed` needs a valid state
+        if reads_withheld:
             handler.on_unreported_delete = lambda entry: handle(Removed(entry, True))
         self.handlers.append(handler)
 
@@ -186,6 +186,7 @@ def _states(change: Change[Any], *, withheld: bool) -> list[Any]:
         case Updated(old, new, _):
             return [old, new]
         case Quarantined(old, entry):
-            return [entry] if withheld else [old] if old is not None else []
+            valid = [] if old is None else [old]
+            return [*valid, entry] if withheld else valid
         case Added(obj, _) | Removed(obj, _):
             return [obj]

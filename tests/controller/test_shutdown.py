@@ -1,4 +1,4 @@
-"""Stopping a manager while the API server is unreachable."""
+"""Stopping a manager while the API server is unreachable, or after it was run again."""
 
 from __future__ import annotations
 
@@ -54,3 +54,26 @@ async def test_standby_that_lost_the_race_releases_nothing(server, caplog):
         server.faults.add(match(), faults.NoAnswer(), times=None)
         await asyncio.wait_for(manager.stop(), 1)
     assert "was not released" not in caplog.text
+
+
+async def test_stop_waits_for_the_reconciles_of_a_second_run(server):
+    """When `run()` is cancelled and called again, `stop()` should still wait for the reconcile in progress."""
+    finished = []
+
+    async def reconcile(context):
+        await asyncio.sleep(5)
+        finished.append(context.key)
+
+    options = InformerOptions(registry=CollectorRegistry())
+    async with (
+        server.api_client() as api,
+        Manager("test", api=api, leader_election=False, port=None, handle_signals=False, options=options) as manager,
+    ):
+        manager.singleton(reconcile)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(manager.run(), 1)
+        running = asyncio.create_task(manager.run())
+        await asyncio.sleep(1)
+        await manager.stop()
+        assert finished == ["reconcile"]
+        await running

@@ -152,3 +152,22 @@ async def test_any_history(server: FakeApiServer, seed: int) -> None:
         await asyncio.sleep(600)
     assert {*calls} == deleted
     assert len(server.objects(WEBSITES)) == 6 - len(deleted)
+
+
+async def test_object_that_was_never_valid_is_finalized_after_it_is_unselected(server: FakeApiServer) -> None:
+    """When an object that is invalid since startup loses its label and is deleted, it should be finalized, but not
+    passed to `on_deleted`.
+    """
+    server.create(WEBSITES, named("a/w", labels={"ours": "yes"}, finalizers=[FINALIZER]) | {"spec": {"timeout": "1"}})
+    finalized = Calls()
+    deleted: list[KubeObject] = []
+    async with managing(server.api_client()) as manager:
+        informer = manager.factory.informer(WEBSITES, label_selector="ours", checks=[checks.duration("spec.timeout")])
+        controller = manager.controller(informer, Calls()).on_deleted(deleted.append)
+        controller.finalizer(FINALIZER, finalized, unselected=True)
+        await asyncio.sleep(5)
+        label(server, None)
+        await asyncio.sleep(5)
+        server.delete(WEBSITES, "w", namespace="a")
+        await asyncio.sleep(5)
+    assert (finalized, deleted, server.objects(WEBSITES)) == (["a/w"], [], [])

@@ -1,0 +1,22 @@
+"""Which keys a change to a related object enqueues."""
+
+from __future__ import annotations
+
+import asyncio
+
+from informer import checks
+from tests.controller.managing import Calls
+from tests.controller.operating import CONFIG_MAPS, WEBSITES, config_map, operating, owning, reference, website
+
+
+async def test_former_owner_of_a_quarantined_dependent_is_reconciled(server):
+    """When one update makes a dependent invalid and removes its owner reference, it should reconcile the old owner."""
+    owner = server.create(WEBSITES, website())
+    server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(owner)]))
+    calls = Calls()
+    async with operating(server, calls, owning(checks=[checks.duration("data.timeout")])):
+        await asyncio.sleep(1)
+        edit = {"metadata": {"ownerReferences": None}, "data": {"timeout": "1"}}
+        server.patch(CONFIG_MAPS, "c", edit, namespace="shop")
+        await asyncio.sleep(1)
+    assert calls == ["shop/a", "shop/a"]
