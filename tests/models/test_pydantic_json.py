@@ -2,12 +2,13 @@
 
 import json
 from datetime import datetime, timedelta, timezone
+from enum import Enum
 from pathlib import PurePosixPath
 from typing import Annotated, Any
 
 import pytest
 
-from informer import Metadata
+from informer import Duration, Metadata, Quantity
 from tests.controller.operating import WEBSITES, once
 from tests.controller.writes.stepping import warnings
 from tests.models.reading import REQUIRED, make
@@ -135,3 +136,20 @@ async def test_asterisks_in_data_are_not_a_masked_secret(server, hint, value):
     spec = make("pydantic", value=(hint, REQUIRED), password=(pydantic.SecretStr, REQUIRED))(**stored)
     site = await reconciled(server, make("attrs", spec=(dict, REQUIRED)), {}, written_spec(spec))
     assert site["spec"] == stored
+
+
+async def test_timedelta_assigned_to_a_duration_is_written_in_go_format(server):
+    """When a plain timedelta is assigned to a `Duration` attribute, it should be written in Go's format."""
+    spec = make("pydantic", wait=(Duration, REQUIRED))
+    found = await written_back(server, spec, {"wait": "1m"}, lambda spec: setattr(spec, "wait", timedelta(minutes=10)))
+    assert found == {"wait": "10m0s"}
+
+
+@pytest.mark.parametrize("key", [1, Enum("Tier", {"FIRST": "1"}).FIRST, Quantity(1)], ids=repr)
+async def test_unset_fields_are_kept_in_a_map_with_typed_keys(server, key):
+    """When a map's keys are not strings, it should still patch only the attributes that are set in its values."""
+    disk = make("pydantic", size=(int, 0), zone=(str, ""))
+    spec = make("pydantic", disks=(dict[type(key), disk], REQUIRED))
+    stored = {"disks": {"1": {"size": 1, "zone": "a"}}}
+    found = await written_back(server, spec, stored, lambda spec: spec.disks.update({key: disk(size=2)}))
+    assert found == {"disks": {"1": {"size": 2, "zone": "a"}}}
