@@ -46,7 +46,7 @@ def require_iterable(name: str, value: object) -> None:
 
 def require_hashable(name: str, value: object, expected: str = "a string") -> None:
     """Raise `TypeError` unless the argument can be the key of a dict."""
-    if getattr(value, "__hash__", None) is None:
+    if getattr(type(value), "__hash__", None) is None:
         raise wrong_type(name, value, expected)
 
 
