@@ -144,6 +144,17 @@ async def test_status_of_an_unwatched_object_keeps_new_conditions(server):
     assert server.objects(DEPLOYMENTS)[0]["status"] == INITIAL | {"size": 2, "conditions": [{"type": "Other"}]}
 
 
+async def test_status_write_in_flight_can_be_set_back(server):
+    """When a status instance follows an unfinished write, it should set back that write and keep another client's."""
+
+    async def act(site, context):
+        edit(server, status={"weight": 2})
+        await asyncio.gather(context.patch_status({"size": 2}, READY), context.patch_status(site.status))
+
+    status = (await reconciled(server, Site, INITIAL, act, INITIAL))["status"]
+    assert (status["size"], status["weight"], len(status["conditions"])) == (1, 2, 1)
+
+
 async def test_scale_can_be_set_back(server):
     """When a reconcile scales to zero and then patches the spec that it read, it should restore the replicas."""
     create_deployment(server, replicas=3)

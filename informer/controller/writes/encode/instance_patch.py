@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from informer.codec.json_equality import same_json
+from informer.controller.writes.baseline import Baseline
 from informer.controller.writes.noop.merge_patch import value_at, with_value
 from informer.core.objects import KubeObject
 from informer.core.problems import Path
@@ -21,15 +22,23 @@ class InstancePatch(dict[str, Any]):
         passed_on: For each field that is sent although the caller has not changed it, the stored value that was read.
     """
 
-    def __init__(self, fields: Mapping[str, Any], passed_on: Mapping[Path, Any]) -> None:
+    def __init__(
+        self, fields: Mapping[str, Any], passed_on: Mapping[Path, Any], baseline: Baseline | None = None
+    ) -> None:
         super().__init__(fields)
         self.passed_on = passed_on
+        self._baseline = baseline
 
     def without_outdated(self, state: KubeObject) -> dict[str, Any]:
-        """Return the patch without the passed-on fields that have another value in a newer state."""
+        """Return the patch without the passed-on fields that another client has changed in a newer state."""
         patch: dict[str, Any] = self
         stored = state.to_dict() if self.passed_on else {}
         for path, value in self.passed_on.items():
-            if not same_json(value_at(stored, path), value):
+            newer = value_at(stored, path)
+            if not same_json(newer, value) and not self._is_own_value(path, newer):
                 patch = with_value(patch, path, None)
         return patch
+
+    def _is_own_value(self, path: Path, value: Any) -> bool:
+        """Return whether this reconcile wrote a value, in a call that was in flight when the patch was encoded."""
+        return self._baseline is not None and same_json(value_at(self._baseline.state.to_dict(), path), value)
