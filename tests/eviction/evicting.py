@@ -54,7 +54,7 @@ def status(code: int, message: str = "", *, reason: str = "", details: Any = Non
     return Response(code, json.dumps(body).encode(), {name.replace("_", "-"): value for name, value in headers.items()})
 
 
-def by_budget(name: str = "web", cause: str = "needs 2 healthy pods and has 2 currently", **more: Any) -> Response:
+def pdb_rejection(name: str = "web", cause: str = "needs 2 healthy pods and has 2 currently", **more: Any) -> Response:
     """429 with the cause DisruptionBudget."""
     causes = [{"reason": "DisruptionBudget", "message": f"The disruption budget {name} {cause}"}]
     return status(429, BUDGET_TEXT, reason="TooManyRequests", details={"causes": causes, **more})

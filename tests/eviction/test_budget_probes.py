@@ -9,7 +9,7 @@ import pytest
 from eviction import PodRef, Refusal, RefusalKind
 
 from .evicting import BLOCKED
-from .test_budgets import World, budget, pod
+from .test_budgets import IndexHarness, budget, pod
 
 FIRST, SECOND = pod("web-0"), pod("web-1")
 FINISHED = pod("web-0", phase="Succeeded")
@@ -17,9 +17,9 @@ TIMED_OUT = Refusal(RefusalKind.TRANSIENT, "timed out")
 
 
 @pytest.fixture
-def world() -> World:
+def world() -> IndexHarness:
     """Return an index whose only PDB allows no disruption."""
-    world = World()
+    world = IndexHarness()
     world.index.set(budget())
     return world
 
@@ -28,11 +28,11 @@ def needs_all_pods(healthy: int = 2) -> dict[str, Any]:
     return budget(expectedPods=2, desiredHealthy=2, currentHealthy=healthy)
 
 
-def respond(world: World, ref: PodRef, refusal: Refusal | None) -> None:
+def respond(world: IndexHarness, ref: PodRef, refusal: Refusal | None) -> None:
     world.index.learn_answer(ref, refusal, since=world.throttle.mark())
 
 
-def tried(world: World, *pods: PodRef) -> list[PodRef]:
+def tried(world: IndexHarness, *pods: PodRef) -> list[PodRef]:
     skipped = world.index.predict_refusals(pods)
     return [ref for ref in pods if ref not in skipped]
 
@@ -66,7 +66,7 @@ def test_a_probe_is_reserved_for_five_seconds(world) -> None:
 @pytest.mark.parametrize(("allowed_before", "expected"), [(0, 20), (1, 30)])
 def test_the_next_probe_counts_from_when_the_pdb_began_to_block(allowed_before, expected) -> None:
     """When a blocking status arrives, it should restart the probe's timer only if the PDB did not block before."""
-    world = World()
+    world = IndexHarness()
     world.index.set(budget(allowed=allowed_before))
     world.clock.advance(10)
     world.index.set(budget())

@@ -25,7 +25,7 @@ from informer.testing import FakeApiServer, FakeListerWatcher
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS, PODS, FakeEvictions
 from informer.testing.eviction import budget as fake_budget
 
-from .evicting import BLOCKED, GONE, Clock, FakeApi, by_budget
+from .evicting import BLOCKED, GONE, Clock, FakeApi, pdb_rejection
 from .evicting import status as error_response
 
 WEB = {"app": "web"}
@@ -48,7 +48,7 @@ def pod(name: str = "web-0", labels: dict[str, str] | None = None, **more: Any) 
     )
 
 
-class World:
+class IndexHarness:
     def __init__(self, **options: Any) -> None:
         self.clock = Clock()
         self.throttle = EvictionThrottle(30, clock=self.clock)
@@ -66,8 +66,8 @@ class World:
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> IndexHarness:
+    return IndexHarness()
 
 
 # ---------------------------------------------------------------- verdicts
@@ -104,7 +104,7 @@ VERDICTS: dict[str, tuple[list[dict[str, Any]], PodRef, str]] = {
 
 
 @pytest.mark.parametrize(("budgets", "ref", "verdict"), VERDICTS.values(), ids=VERDICTS)
-def test_verdicts(world: World, budgets: list[dict[str, Any]], ref: PodRef, verdict: str) -> None:
+def test_verdicts(world: IndexHarness, budgets: list[dict[str, Any]], ref: PodRef, verdict: str) -> None:
     """When budgets are known, the verdict should be the server's, or "unknown" where that cannot be sure."""
     for one in budgets:
         world.index.set(one)
@@ -120,14 +120,14 @@ def test_verdicts(world: World, budgets: list[dict[str, Any]], ref: PodRef, verd
         ({"operator": "DoesNotExist"}, {}, {"app": "x"}),
     ],
 )
-def test_selector_expressions(world: World, expression: Any, matching: Any, other: Any) -> None:
+def test_selector_expressions(world: IndexHarness, expression: Any, matching: Any, other: Any) -> None:
     """When a selector has expressions, they should mean what they mean to the server."""
     world.index.set(budget(selector={"matchExpressions": [{"key": "app", **expression}]}))
     assert world.index.verdict(pod(labels=matching)) == "blocked"
     assert world.index.verdict(pod(labels=other)) == "allowed"
 
 
-def test_client_models_are_read_like_dicts(world: World) -> None:
+def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
     """When budgets and pods come as a client's models, they should be understood the same."""
     selector = V1LabelSelector(match_expressions=[V1LabelSelectorRequirement(key="app", operator="In", values=["web"])])
     world.index.set(
@@ -170,7 +170,7 @@ def test_pod_in_a_namespace() -> None:
         assert PodRef(name="web-0", namespace=namespace, uid="u").key == f"{namespace}/web-0"
 
 
-def test_an_informers_objects_are_read_like_dicts(world: World) -> None:
+def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
     """When budgets and pods are objects of the informer package, they should be understood without it being imported."""
     objects = pytest.importorskip("informer.core.objects")
     import json
@@ -199,7 +199,7 @@ def test_a_pod_without_identity_is_refused(missing: str) -> None:
 
 def test_old_data_is_unknown() -> None:
     """When nothing was heard for long, a block should not be believed: the watch may be dead."""
-    world = World(probe_every=300)
+    world = IndexHarness(probe_every=300)
     world.index.set(budget())
     world.clock.advance(300)
     assert world.index.verdict(pod()) == "blocked"
@@ -209,7 +209,7 @@ def test_old_data_is_unknown() -> None:
     assert world.index.verdict(pod()) == "blocked"
 
 
-def test_a_quarantined_budget_makes_its_namespace_unknown(world: World) -> None:
+def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
     """When a budget exists that cannot be read, nothing should be claimed about its namespace until it is fixed."""
 
     class Entry:
@@ -225,7 +225,7 @@ def test_a_quarantined_budget_makes_its_namespace_unknown(world: World) -> None:
     assert world.index.verdict(pod()) == "blocked"
 
 
-def test_a_budget_without_a_name_is_refused(world: World) -> None:
+def test_a_budget_without_a_name_is_refused(world: IndexHarness) -> None:
     """When something is no budget, it should be refused by name and not become a block."""
     with pytest.raises(ValueError, match="must have a metadata.namespace and a metadata.name"):
         world.index.set({"metadata": {"name": "web"}})
@@ -249,7 +249,7 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 # ---------------------------------------------------------------- waking up
 
 
-def test_headroom_releases_the_waiting_key_and_wakes_it(world: World) -> None:
+def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> None:
     """When the budget regains headroom, the key should be woken at once and allowed a second after its refusal."""
     world.index.set(budget())
     world.block("n1")
@@ -259,7 +259,7 @@ def test_headroom_releases_the_waiting_key_and_wakes_it(world: World) -> None:
     assert world.throttle.acquire("n1")
 
 
-def test_the_gap_keeps_a_flapping_budget_from_a_storm(world: World) -> None:
+def test_the_gap_keeps_a_flapping_budget_from_a_storm(world: IndexHarness) -> None:
     """When the budget changes ten times a second, an attempt should still be a second away from its refusal."""
     world.index.set(budget())
     world.block("n1")
@@ -273,7 +273,7 @@ def test_the_gap_keeps_a_flapping_budget_from_a_storm(world: World) -> None:
     assert world.take_woken() == ["n1"]
 
 
-def test_only_as_many_as_there_is_headroom_oldest_first(world: World) -> None:
+def test_only_as_many_as_there_is_headroom_oldest_first(world: IndexHarness) -> None:
     """When five nodes wait and the budget allows two, the two that waited longest should be woken, then the next two."""
     world.index.set(budget())
     for number in (3, 1, 5, 2, 4):
@@ -288,7 +288,7 @@ def test_only_as_many_as_there_is_headroom_oldest_first(world: World) -> None:
     assert world.throttle.peek("n4") is not None
 
 
-def test_other_budgets_wake_nobody(world: World) -> None:
+def test_other_budgets_wake_nobody(world: IndexHarness) -> None:
     """When another budget has headroom, or the same one in another namespace, it should be none of this key's business."""
     world.index.set(budget())
     world.block("n1")
@@ -308,7 +308,7 @@ def test_other_budgets_wake_nobody(world: World) -> None:
     ],
     ids=["stale", "negative", "no status"],
 )
-def test_a_doubtful_status_wakes_no_key(world: World, changed: dict[str, Any]) -> None:
+def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
     """When the status does not belong to the spec, its headroom should not be believed."""
     world.index.set(budget())
     world.block("n1")
@@ -316,7 +316,7 @@ def test_a_doubtful_status_wakes_no_key(world: World, changed: dict[str, Any]) -
     assert world.take_woken() == []
 
 
-def test_a_dropped_budget_frees_who_waited_for_it_alone(world: World) -> None:
+def test_a_dropped_budget_frees_who_waited_for_it_alone(world: IndexHarness) -> None:
     """When a budget is deleted, its waiting keys should be woken, unless another budget still holds them."""
     world.index.set(budget())
     world.index.set(budget("other"))
@@ -327,7 +327,7 @@ def test_a_dropped_budget_frees_who_waited_for_it_alone(world: World) -> None:
     assert world.take_woken() == ["n1"]
 
 
-def test_a_changed_selector_frees_who_is_no_longer_selected(world: World) -> None:
+def test_a_changed_selector_frees_who_is_no_longer_selected(world: IndexHarness) -> None:
     """When a budget no longer selects the pod, the key should be woken whatever the headroom."""
     world.index.set(budget())
     world.block("n1")
@@ -335,7 +335,7 @@ def test_a_changed_selector_frees_who_is_no_longer_selected(world: World) -> Non
     assert world.take_woken() == ["n1"]
 
 
-def test_a_key_waits_before_its_budget_is_known(world: World) -> None:
+def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
     """When the refusal is faster than the watch, the budget that appears later should wake the key all the same."""
     world.block("n1")
     world.index.set(budget())
@@ -344,7 +344,7 @@ def test_a_key_waits_before_its_budget_is_known(world: World) -> None:
     assert world.take_woken() == ["n1"]
 
 
-def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: World) -> None:
+def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: IndexHarness) -> None:
     """When it is not known who blocks, any headroom in the namespace should be worth an attempt."""
     world.index.set(budget())
     world.block("n1", PodRef(name="web-0", namespace="default", uid="u"))
@@ -352,7 +352,7 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: World
     assert world.take_woken() == ["n1"]
 
 
-def test_headroom_during_the_attempt_is_not_missed(world: World) -> None:
+def test_headroom_during_the_attempt_is_not_missed(world: IndexHarness) -> None:
     """When the budget changes while the refusal is still on its way, the key should not wait out its interval."""
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
@@ -399,7 +399,7 @@ def test_a_budget_stops_selecting_the_pod_during_the_attempt(world, before, meth
     assert world.take_woken() == []
 
 
-def test_headroom_from_before_the_attempt_is_no_news(world: World) -> None:
+def test_headroom_from_before_the_attempt_is_no_news(world: IndexHarness) -> None:
     """When the index believes in headroom that the server has just denied, it should not try again every second."""
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -410,7 +410,7 @@ def test_headroom_from_before_the_attempt_is_no_news(world: World) -> None:
     assert world.take_woken() == []
 
 
-def test_headroom_is_granted_once_for_each_news(world: World) -> None:
+def test_headroom_is_granted_once_for_each_news(world: IndexHarness) -> None:
     """When three attempts are under way while one place gets free, only one of them should be released."""
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
@@ -424,7 +424,7 @@ def test_headroom_is_granted_once_for_each_news(world: World) -> None:
 
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
-def test_who_no_longer_waits_takes_nobodys_place(world: World, ended: str) -> None:
+def test_who_no_longer_waits_takes_nobodys_place(world: IndexHarness, ended: str) -> None:
     """When an older key's wait has ended without the budget, the headroom should go to the next."""
     world.index.set(budget())
     world.block("n1")
@@ -440,7 +440,7 @@ def test_who_no_longer_waits_takes_nobodys_place(world: World, ended: str) -> No
     assert world.take_woken() == ["n2"]
 
 
-def test_a_node_that_was_pruned_takes_nobodys_place(world: World) -> None:
+def test_a_node_that_was_pruned_takes_nobodys_place(world: IndexHarness) -> None:
     """When a waiting node left the cluster, the headroom should go to the next that waits."""
     world.index.set(budget())
     world.block("n1")
@@ -450,7 +450,7 @@ def test_a_node_that_was_pruned_takes_nobodys_place(world: World) -> None:
     assert world.take_woken() == ["n2"]
 
 
-def test_nodes_that_left_do_not_pile_up(world: World) -> None:
+def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
     """When nodes come, are refused and leave for ever, and the budget never changes, the index should not grow."""
     world.index.set(budget())
     for number in range(500):
@@ -460,7 +460,7 @@ def test_nodes_that_left_do_not_pile_up(world: World) -> None:
     assert len(world.index._budget_keys) <= 2
 
 
-def test_wake_may_call_back_and_news_may_come_from_threads(world: World) -> None:
+def test_wake_may_call_back_and_news_may_come_from_threads(world: IndexHarness) -> None:
     """When wake uses the index, and another thread brings the change, nothing should deadlock."""
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
@@ -502,7 +502,7 @@ def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> No
 # ---------------------------------------------------------------- with evict_node
 
 
-async def test_a_sure_refusal_is_not_asked_for(world: World) -> None:
+async def test_a_sure_refusal_is_not_asked_for(world: IndexHarness) -> None:
     """When the index is sure, the server should not be asked, and the node be armed as if it had been."""
     api = FakeApi()
     world.index.set(budget())
@@ -516,7 +516,7 @@ async def test_a_sure_refusal_is_not_asked_for(world: World) -> None:
     assert world.take_woken() == ["n1"]
 
 
-async def test_two_budgets_are_known_without_asking(world: World) -> None:
+async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None:
     """When two budgets select a pod, the misconfiguration should be told with both names and without a request."""
     api = FakeApi()
     world.index.set(budget("b", allowed=9))
@@ -529,7 +529,7 @@ async def test_two_budgets_are_known_without_asking(world: World) -> None:
     assert world.take_woken() == ["n1"]
 
 
-async def test_no_more_are_tried_than_there_is_headroom(world: World) -> None:
+async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> None:
     """When a budget allows two and ten of its pods are on the node, two should be tried and the others wait for a change."""
     api = FakeApi()
     world.index.set(budget(allowed=2))
@@ -541,8 +541,8 @@ async def test_no_more_are_tried_than_there_is_headroom(world: World) -> None:
 
 async def test_a_probe_is_sent_now_and_then() -> None:
     """When the index says blocked for ever, one request in each period should still ask the server itself."""
-    world = World(probe_every=300)
-    api = FakeApi({"web-0": by_budget()})
+    world = IndexHarness(probe_every=300)
+    api = FakeApi({"web-0": pdb_rejection()})
     world.index.set(budget())
     for _ in range(60 * 60 // 30):
         await evict_node(api, "n1", [pod()], throttle=world.throttle, budgets=world.index)
@@ -556,7 +556,7 @@ async def test_a_probe_is_sent_now_and_then() -> None:
     assert any(one.outcome is Outcome.EVICTED for result in results for one in result.results), "the watch was dead"
 
 
-async def test_an_eviction_proves_a_status_wrong(world: World) -> None:
+async def test_an_eviction_proves_a_status_wrong(world: IndexHarness) -> None:
     """When the watch died and the budget has room, the first pod that goes should take the other nineteen with it."""
     api = FakeApi()
     world.index.set(budget())
@@ -569,9 +569,9 @@ async def test_an_eviction_proves_a_status_wrong(world: World) -> None:
     assert second.requeue == Requeue.DONE
 
 
-async def test_one_pod_is_asked_about_for_all_of_its_budget(world: World) -> None:
+async def test_one_pod_is_asked_about_for_all_of_its_budget(world: IndexHarness) -> None:
     """When a status is too old to be believed and yet true, one refusal should do for twenty pods on two nodes."""
-    api = FakeApi({f"web-{number}": by_budget() for number in range(20)})
+    api = FakeApi({f"web-{number}": pdb_rejection() for number in range(20)})
     world.index.set(budget())
     pods = [pod(f"web-{number}") for number in range(20)]
     world.clock.advance(31)
@@ -582,7 +582,7 @@ async def test_one_pod_is_asked_about_for_all_of_its_budget(world: World) -> Non
     assert len(api.evictions) == 1
 
 
-async def test_pods_that_are_gone_take_no_room(world: World) -> None:
+async def test_pods_that_are_gone_take_no_room(world: IndexHarness) -> None:
     """When a budget allows two and the first two pods turn out to be gone, the next two should be tried in the same pass."""
     api = FakeApi({"web-0": GONE, "web-1": GONE})
     world.index.set(budget(allowed=2))
@@ -591,7 +591,7 @@ async def test_pods_that_are_gone_take_no_room(world: World) -> None:
     assert [one.outcome for one in result.results] == ["gone", "gone", "evicted", "evicted"]
 
 
-async def test_no_answer_is_no_answer_for_the_others(world: World) -> None:
+async def test_no_answer_is_no_answer_for_the_others(world: IndexHarness) -> None:
     """When the one pod that is tried gets no answer, the pass should end there, instead of waiting for each of them in turn."""
     api = FakeApi({f"web-{number}": TimeoutError() for number in range(20)})
     world.index.set(budget())
@@ -658,7 +658,7 @@ async def test_the_empty_selector(resource: Resource, fed: str, verdict: str, ev
         assert (result.results[0].outcome is Outcome.EVICTED) is evicted
 
 
-def test_another_resource_is_not_followed(world: World) -> None:
+def test_another_resource_is_not_followed(world: IndexHarness) -> None:
     """When the informer of the pods is handed over, it should say so, instead of taking every pod for a budget."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))

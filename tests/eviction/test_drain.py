@@ -11,7 +11,7 @@ from attrs import define, field
 
 from eviction import Deadline, EvictionThrottle, NodeResult, Outcome, PassResults, PodRef, Requeue, evict_node
 
-from .evicting import EVICTED, FakeApi, Response, by_budget, pod
+from .evicting import EVICTED, FakeApi, Response, pdb_rejection, pod
 
 CADENCE = 2.0
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -60,7 +60,7 @@ def throttle() -> EvictionThrottle:
 
 def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
     pods = [pod(f"db-{number}") for number in range(count)]
-    answers |= {one.name: by_budget("db") for one in pods}
+    answers |= {one.name: pdb_rejection("db") for one in pods}
     return pods
 
 

@@ -27,10 +27,22 @@ from eviction import (
 from eviction.send.evict import EvictResult
 from informer import KubeObject
 
-from .evicting import BUDGET_TEXT, EVICTED, GONE, OVERLOAD, SEVERAL, Clock, FakeApi, Response, by_budget, pod, status
+from .evicting import (
+    BUDGET_TEXT,
+    EVICTED,
+    GONE,
+    OVERLOAD,
+    SEVERAL,
+    Clock,
+    FakeApi,
+    Response,
+    pdb_rejection,
+    pod,
+    status,
+)
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
-K = RefusalKind
+Kind = RefusalKind
 
 
 @pytest.fixture
@@ -74,15 +86,15 @@ async def test_a_dry_run_asks_without_doing(api: FakeApi) -> None:
         (Response(200), Outcome.EVICTED, None),
         (GONE, Outcome.GONE, None),
         (status(409, "UID in precondition: a, UID in object meta: b"), Outcome.GONE, None),
-        (by_budget(), Outcome.REFUSED, K.BUDGET),
-        (SEVERAL, Outcome.REFUSED, K.SEVERAL_BUDGETS),
-        (OVERLOAD, Outcome.REFUSED, K.OVERLOADED),
-        (Response(404, b"no such path"), Outcome.REFUSED, K.INVALID),
-        (TimeoutError(), Outcome.REFUSED, K.TRANSIENT),
-        (aiohttp.ServerDisconnectedError(), Outcome.REFUSED, K.TRANSIENT),
-        (ConnectionRefusedError(), Outcome.REFUSED, K.TRANSIENT),
-        (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "x"), Outcome.REFUSED, K.TRANSIENT),
-        (ApiException(status=403, reason="Forbidden"), Outcome.REFUSED, K.FORBIDDEN),
+        (pdb_rejection(), Outcome.REFUSED, Kind.BUDGET),
+        (SEVERAL, Outcome.REFUSED, Kind.SEVERAL_BUDGETS),
+        (OVERLOAD, Outcome.REFUSED, Kind.OVERLOADED),
+        (Response(404, b"no such path"), Outcome.REFUSED, Kind.INVALID),
+        (TimeoutError(), Outcome.REFUSED, Kind.TRANSIENT),
+        (aiohttp.ServerDisconnectedError(), Outcome.REFUSED, Kind.TRANSIENT),
+        (ConnectionRefusedError(), Outcome.REFUSED, Kind.TRANSIENT),
+        (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "x"), Outcome.REFUSED, Kind.TRANSIENT),
+        (ApiException(status=403, reason="Forbidden"), Outcome.REFUSED, Kind.FORBIDDEN),
     ],
 )
 async def test_outcomes(api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None) -> None:
@@ -108,7 +120,7 @@ async def test_silence_ends_in_time(api: FakeApi, limit: float | timedelta) -> N
     began = loop.time()
     result = await evict(api, pod("web-0"), timeout=limit)
     assert loop.time() - began == 20
-    assert result.refusal == Refusal(K.TRANSIENT, "no answer within 20 s: the pod may or may not be on its way out")
+    assert result.refusal == Refusal(Kind.TRANSIENT, "no answer within 20 s: the pod may or may not be on its way out")
 
 
 async def test_the_connection_is_given_back(api: FakeApi) -> None:
@@ -275,7 +287,7 @@ async def test_a_client_that_cannot_be_remembered() -> None:
 
 async def test_mixed_pods(api: FakeApi, throttle: EvictionThrottle) -> None:
     """When one pod of a node is refused, the others should be evicted in the same pass."""
-    api.answers = {"b": by_budget(), "c": GONE}
+    api.answers = {"b": pdb_rejection(), "c": GONE}
     pods = [pod("d"), pod("c"), pod("b"), pod("a"), pod("e", terminating=True)]
     result = await evict_node(api, "n1", pods, throttle=throttle)
     assert outcomes(result) == {"a": "evicted", "b": "budget", "c": "gone", "d": "evicted", "e": "terminating"}
@@ -288,7 +300,7 @@ async def test_a_gated_pass_sends_nothing_and_says_the_same(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
     """When it is not the node's turn, nothing should be sent, and a condition should not change."""
-    api.answers = {"a": by_budget(), "b": by_budget("db"), "c": OVERLOAD}
+    api.answers = {"a": pdb_rejection(), "b": pdb_rejection("db"), "c": OVERLOAD}
     pods = [pod("a"), pod("b"), pod("c")]
     first = await evict_node(api, ("n1", "uid"), pods, throttle=throttle)
     clock.advance(2)
@@ -303,7 +315,7 @@ async def test_a_gated_pass_sends_nothing_and_says_the_same(
 
 async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
     """When nothing is blocked any more, the key should be free and the pass done."""
-    api.answers = {"a": by_budget()}
+    api.answers = {"a": pdb_rejection()}
     await evict_node(api, "n1", [pod("a")], throttle=throttle)
     clock.advance(30)
     api.answers = {}
@@ -317,7 +329,7 @@ async def test_nothing_left_to_ask_for_clears_the_node(
     api: FakeApi, throttle: EvictionThrottle, pods: list[PodRef]
 ) -> None:
     """When the blocked pods went some other way, the node should not stay armed for what is no more."""
-    api.answers = {"b": by_budget()}
+    api.answers = {"b": pdb_rejection()}
     await evict_node(api, "n1", [pod("b")], throttle=throttle)
     result = await evict_node(api, "n1", pods, throttle=throttle)
     assert (result.requeue, len(result.results)) == (Requeue.DONE, len(pods))
@@ -326,7 +338,7 @@ async def test_nothing_left_to_ask_for_clears_the_node(
 
 async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
     """When the limit is nearer than the interval, it should be the wake-up, also when nothing is blocked."""
-    api.answers = {"a": by_budget()}
+    api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     for name in ("a", "free"):
         result = await evict_node(api, f"node-{name}", [pod(name)], throttle=throttle, deadline=deadline)
@@ -338,7 +350,7 @@ async def test_the_deadline_shortens_the_delay(api: FakeApi, throttle: EvictionT
 
 async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: EvictionThrottle, clock: Clock) -> None:
     """When the limit has passed, the throttle should not be asked and nothing be sent: the caller decides."""
-    api.answers = {"a": by_budget()}
+    api.answers = {"a": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     before = await evict_node(api, "n1", [pod("a")], throttle=throttle, deadline=deadline)
     clock.advance(10)
@@ -354,7 +366,7 @@ async def test_a_call_in_flight_at_the_deadline_is_cut_off(api: FakeApi) -> None
     """When an answer does not come before the limit, the pass should end at the limit, with the other answers kept."""
     loop = asyncio.get_running_loop()
     throttle = EvictionThrottle(30, clock=loop.time)
-    api.answers = {"slow": lambda: asyncio.sleep(25), "busy": by_budget()}
+    api.answers = {"slow": lambda: asyncio.sleep(25), "busy": pdb_rejection()}
     deadline = Deadline.since(START, 10, now=START, clock=loop.time)
     began = loop.time()
     result = await evict_node(api, "n1", [pod("slow"), pod("busy"), pod("fast")], throttle=throttle, deadline=deadline)
@@ -409,7 +421,7 @@ async def test_two_passes_at_once_send_one_batch(api: FakeApi, throttle: Evictio
 
 async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle: EvictionThrottle) -> None:
     """When one pod has two budgets and another waits for its own, the node should come back for the latter."""
-    api.answers = {"a": SEVERAL, "b": by_budget()}
+    api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)
     alone = await evict_node(api, "n2", [pod("a")], throttle=throttle)
     assert (both.requeue, alone.requeue) == (Requeue.after(30), Requeue.after(300))
@@ -418,7 +430,7 @@ async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle
 
 async def test_with_the_throttle_off_a_blocked_node_does_not_spin(api: FakeApi, clock: Clock) -> None:
     """When the throttle is off, a blocked pass should still not ask for "now"."""
-    api.answers = {"a": by_budget()}
+    api.answers = {"a": pdb_rejection()}
     result = await evict_node(api, "n1", [pod("a")], throttle=EvictionThrottle(0, clock=clock))
     assert result.requeue == Requeue.after(1)
 
@@ -428,18 +440,18 @@ def test_the_condition_text_is_short_and_stable() -> None:
     names = [f"web-{number}" for number in range(8)]
     texts = set()
     for healthy in (2, 3):
-        refusal = Refusal(K.BUDGET, f"needs 2 healthy pods and has {healthy}", "web")
+        refusal = Refusal(Kind.BUDGET, f"needs 2 healthy pods and has {healthy}", "web")
         for order in (names, names[::-1]):
             results = tuple(EvictResult(pod(name), Outcome.REFUSED, refusal) for name in order)
             texts.add(NodeResult("n1", Requeue.DONE, results, None).message)
     assert len(texts) == 1
     text = texts.pop()
     assert text.endswith("default/web-4 (disruption budget web allows no disruption), and 3 more")
-    webhook = EvictResult(pod("vm"), Outcome.REFUSED, Refusal(K.WEBHOOK_WAIT, "evacuating"))
+    webhook = EvictResult(pod("vm"), Outcome.REFUSED, Refusal(Kind.WEBHOOK_WAIT, "evacuating"))
     assert "webhook-wait: evacuating" in NodeResult("n1", Requeue.DONE, (webhook,), None).message
 
 
-@pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, by_budget()], ids=["evicted", "overload", "budget"])
+@pytest.mark.parametrize("other_response", [EVICTED, OVERLOAD, pdb_rejection()], ids=["evicted", "overload", "budget"])
 async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throttle, other_response) -> None:
     """When one node's eviction meets an overload, it should name that node's pods only in that node's message."""
     api = FakeApi({"web-0": OVERLOAD, "web-1": other_response})
@@ -452,7 +464,7 @@ async def test_a_paused_node_names_the_overload_and_no_pod_of_another_node(throt
     assert repeated.message == first.message
 
 
-@pytest.mark.parametrize(("response", "has_hint"), [(by_budget(), True), (SEVERAL, False), (OVERLOAD, False)])
+@pytest.mark.parametrize(("response", "has_hint"), [(pdb_rejection(), True), (SEVERAL, False), (OVERLOAD, False)])
 async def test_always_allow_is_suggested_only_if_it_would_help(throttle, response, has_hint) -> None:
     """When an unready pod is rejected, it should suggest AlwaysAllow only if a single PDB is the cause."""
     result = await evict_node(FakeApi({"web-0": response}), "n1", [pod("web-0", ready=False)], throttle=throttle)

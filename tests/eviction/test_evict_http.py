@@ -13,7 +13,7 @@ from informer import ApiListerWatcher, InformerFactory, KubeObject, SharedInform
 from informer.testing import FakeApiServer, faults, match
 from informer.testing.eviction import BETA_BUDGETS, BUDGETS, PODS, FakeEvictions, budget
 
-K = RefusalKind
+Kind = RefusalKind
 
 
 def create(server: FakeApiServer, name: str, app: str = "web") -> PodRef:
@@ -51,17 +51,20 @@ async def test_every_refusal_over_real_http(server: FakeApiServer, evictions: Fa
         assert result.refusal is not None
         kinds[app] = (result.refusal.kind, result.refusal.budget, result.refusal.retry_after)
     assert kinds == {
-        "full": (K.BUDGET, "full", None),
-        "stale": (K.BUDGET_NOT_OBSERVED, "stale", 10),
-        "two": (K.SEVERAL_BUDGETS, None, None),
-        "odd": (K.FORBIDDEN, None, None),
-        "vm": (K.WEBHOOK_WAIT, None, None),
+        "full": (Kind.BUDGET, "full", None),
+        "stale": (Kind.BUDGET_NOT_OBSERVED, "stale", 10),
+        "two": (Kind.SEVERAL_BUDGETS, None, None),
+        "odd": (Kind.FORBIDDEN, None, None),
+        "vm": (Kind.WEBHOOK_WAIT, None, None),
     }
     ref = create(server, "web-0")
     evictions.overload(retry_after=3)
     evictions.terminating.add("default")
     found = [(await evict(api, ref)).refusal for _ in range(2)]
-    assert [(one.kind, one.retry_after) for one in found if one] == [(K.OVERLOADED, 3), (K.NAMESPACE_TERMINATING, None)]
+    assert [(one.kind, one.retry_after) for one in found if one] == [
+        (Kind.OVERLOADED, 3),
+        (Kind.NAMESPACE_TERMINATING, None),
+    ]
     assert evictions.evicted == []
 
 
@@ -73,7 +76,7 @@ async def test_an_old_server_is_spoken_to_in_its_version() -> None:
         server.create(BETA_BUDGETS, {**made, "status": {"disruptionsAllowed": 0}})
         result = await evict(api, create(server, "web-0"))
         assert result.refusal is not None
-        assert (result.refusal.kind, result.refusal.retry_after) == (K.BUDGET_NOT_OBSERVED, None)
+        assert (result.refusal.kind, result.refusal.retry_after) == (Kind.BUDGET_NOT_OBSERVED, None)
         assert (await evict(api, create(server, "db-0", "db"))).outcome is Outcome.EVICTED
         assert [one.status for one in server.requests] == [200, 429, 201]
         assert evictions.evicted == ["default/db-0"]
@@ -85,7 +88,7 @@ async def test_bytes_that_are_no_utf8(server: FakeApiServer, evictions: FakeEvic
     server.faults.add(match(subresource="eviction"), faults.Answer(429, body))
     result = await evict(api, create(server, "web-0"))
     assert result.refusal is not None
-    assert result.refusal.kind is K.BUDGET
+    assert result.refusal.kind is Kind.BUDGET
 
 
 @pytest.mark.parametrize("then", [faults.End.DROP, faults.End.RESET, faults.End.STALL], ids=str)
@@ -96,7 +99,7 @@ async def test_a_broken_connection_is_tried_once(
     server.faults.add(match(subresource="eviction"), faults.NoAnswer(then), times=None)
     result = await evict(api, create(server, "web-0"), timeout=5)
     assert result.refusal is not None
-    assert result.refusal.kind is K.TRANSIENT
+    assert result.refusal.kind is Kind.TRANSIENT
     assert posts(server) == 1
 
 
@@ -114,7 +117,7 @@ async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
     async with SharedInformer(ApiListerWatcher(api, BUDGETS)) as informer:
         # The refusal comes first: an index that knows of the block would not even ask.
         result = await evict_node(api, "n1", [ref], throttle=throttle, budgets=index)
-        assert (result.blocked[ref].kind, result.requeue) == (K.BUDGET, Requeue.after(30))
+        assert (result.blocked[ref].kind, result.requeue) == (Kind.BUDGET, Requeue.after(30))
         informer.add_handler(
             on_add=index.set, on_update=index.set, on_delete=index.drop, on_quarantined=index.quarantined
         )

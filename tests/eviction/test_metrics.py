@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry
 
 from eviction import BudgetIndex, EvictionMetrics, EvictionThrottle, PodRef, evict_node
 
-from .evicting import GONE, OVERLOAD, Clock, FakeApi, by_budget
+from .evicting import GONE, OVERLOAD, Clock, FakeApi, pdb_rejection
 from .test_budgets import budget
 from .test_budgets import pod as labelled
 
@@ -18,7 +18,7 @@ async def test_what_a_pass_leaves_in_the_registry() -> None:
     throttle = EvictionThrottle(30, clock=clock)
     metrics = EvictionMetrics(registry, throttle=throttle)
     index = BudgetIndex(throttle, wake=lambda _key: None, metrics=metrics)
-    api = FakeApi({"web-0": by_budget(), "gone": GONE})
+    api = FakeApi({"web-0": pdb_rejection(), "gone": GONE})
     index.set(budget(allowed=1))
 
     async def one_pass(*pods: PodRef) -> None:

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from eviction import BudgetIndex, Deadline, EvictionThrottle, PassResults, PodRef, evict_node
 from informer.testing import run
 
-from .evicting import EVICTED, OVERLOAD, FakeApi, Response, by_budget
+from .evicting import EVICTED, OVERLOAD, FakeApi, Response, pdb_rejection
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 INTERVAL, FLOOR, END = 30.0, 2.0, 900.0
@@ -35,7 +35,7 @@ class Node:
 
 
 @frozen
-class Scene:
+class Scenario:
     """What the rest of the world does."""
 
     nodes: list[Node]
@@ -51,7 +51,7 @@ class Scene:
 class Operator:
     """Runs passes over all nodes, one node after the other, whenever it is due or woken."""
 
-    scene: Scene
+    scene: Scenario
     began: float = field(init=False)
     evicted: dict[str, float] = field(factory=dict)
     passes: list[tuple[float, float]] = field(factory=list)  # beginning and end
@@ -72,7 +72,7 @@ class Operator:
             return OVERLOAD
         app = pod.partition("-")[0]
         if self.now() < self.scene.room_at[app]:
-            return by_budget(app)
+            return pdb_rejection(app)
         self.evicted[pod] = self.now()
         return EVICTED
 
@@ -141,8 +141,8 @@ class Operator:
 
 
 SECONDS = st.integers(0, 1200).map(lambda quarters: quarters / 4)
-SCENES = st.builds(
-    Scene,
+SCENARIOS = st.builds(
+    Scenario,
     nodes=st.lists(
         st.builds(Node, apps=st.lists(st.sampled_from(APPS), min_size=1, max_size=8), limit=st.none() | SECONDS.map(lambda limit: limit + 1)),
         min_size=1,
@@ -158,9 +158,9 @@ SCENES = st.builds(
 
 
 # The watch repeats at 20 s that there is no room, and dies. The attempt at 30 s believes it, but must not wait until 60 s.
-LAST_WORDS = Scene([Node(["db"], None)], dict.fromkeys(APPS, 24.0), [20.0], 21.0, 0.0, [], set())
+WATCH_DIES_AFTER_UPDATE = Scenario([Node(["db"], None)], dict.fromkeys(APPS, 24.0), [20.0], 21.0, 0.0, [], set())
 # The first node leaves the probe of `cache` to the second, and is refused for `web`. That probe's success must release it.
-OTHERS_PROBE = Scene(
+OTHERS_PROBE = Scenario(
     [Node(["cache", "web"], None), Node(["cache"], None)],
     {"cache": 0.25, "db": 0, "web": 30.25},
     [],
@@ -173,10 +173,10 @@ OTHERS_PROBE = Scene(
 
 @pytest.mark.long
 @settings(max_examples=150)
-@given(SCENES)
-@example(LAST_WORDS)
+@given(SCENARIOS)
+@example(WATCH_DIES_AFTER_UPDATE)
 @example(OTHERS_PROBE)
-def test_no_wake_up_is_lost(scene: Scene) -> None:
+def test_no_wake_up_is_lost(scene: Scenario) -> None:
     """When drains run under any of this, each deadline should be noticed by a pass that starts at once, nothing be sent after it, and no pod wait longer
     than one interval although its budget has room. On top comes the time that passes take; each error costs up to one interval."""
 

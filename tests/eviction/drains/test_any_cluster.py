@@ -50,7 +50,7 @@ MOMENTS = st.sampled_from([0, 0.3, 1.1, 2, 4.2, 9, 31])
 
 
 @frozen
-class Scene:
+class Scenario:
     pods: list[tuple[str, str, str]]  # node, app, kind
     budgets: dict[str, tuple[int, float]]  # what each allows, from when on
     outages: list[tuple[str, float, float]]  # which, when, how long
@@ -61,8 +61,8 @@ class Scene:
     timeout: float
 
 
-SCENES = st.builds(
-    Scene,
+SCENARIOS = st.builds(
+    Scenario,
     pods=st.lists(
         st.tuples(
             st.sampled_from([*DRAINED, "n3"]), st.sampled_from("abcx"), st.sampled_from(["plain"] * 3 + [*KINDS])
@@ -80,7 +80,7 @@ SCENES = st.builds(
 )
 
 
-async def play(scene: Scene, server: Simulation, api: Any) -> None:
+async def play(scene: Scenario, server: Simulation, api: Any) -> None:
     server.nodes(4)
     server.report("n2", "Unknown" if scene.unreachable else "True")
     must_go, may_go, hopeless = set(), set(), set()
@@ -174,10 +174,12 @@ async def play(scene: Scene, server: Simulation, api: Any) -> None:
 
 @pytest.mark.long
 @settings(max_examples=int(os.environ.get("INFORMER_FAULT_EXAMPLES", "25")))
-@given(SCENES)
-@example(Scene([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
-def test_any_drain(scene: Scene) -> None:
-    """When anything happens, it should never be done too early, evict only what has to go, and end by the deadline."""
+@given(SCENARIOS)
+@example(Scenario([("n1", "a", "stuck")], {}, [], [], 0, unreachable=False, force=False, timeout=40))
+def test_generated_drains_are_safe_and_end_by_the_deadline(scene: Scenario) -> None:
+    """When workloads, outages and restarts are generated, it should never finish early, evict only selected pods, and
+    end by the deadline.
+    """
 
     async def main() -> None:
         async with Simulation() as server, server.api_client() as api:

@@ -15,7 +15,7 @@ from informer.testing.eviction import BUDGETS, budget
 
 from .observing import damage, drainer_of, evicted_at, times_of
 from .simulation import EVICTION, NODES, PODS, TOLERATES, Simulation
-from .test_commands import BROKEN, failure
+from .test_commands import INTERNAL_ERROR, failing_drain
 
 UNTIL_READY = "disruption budget web allows no disruption until another of its pods is ready"
 ITS_TURN = "disruption budget web allows no disruption on this node yet: waits for its turn"
@@ -33,7 +33,7 @@ def unblock(server: Simulation) -> None:
 # ---------------------------------------------------------------- the queue of a PDB
 
 
-async def test_an_earlier_node_joins_a_queue(server: Simulation, api: Any) -> None:
+async def test_displaced_node_is_woken_once(server: Simulation, api: Any) -> None:
     """When an earlier node joins a queue, the node that it displaces should be woken, and only once."""
     server.nodes(2)
     block(server)
@@ -52,18 +52,20 @@ async def test_an_earlier_node_joins_a_queue(server: Simulation, api: Any) -> No
 
 
 @pytest.mark.parametrize(("allowed", "reason"), [(0, UNTIL_READY), (1, ITS_TURN)], ids=["blocking", "allowing"])
-async def test_behind_a_node_that_cannot_be_read(server: Simulation, api: Any, allowed: int, reason: str) -> None:
+async def test_reason_behind_an_unreadable_node_follows_the_pdb(
+    server: Simulation, api: Any, allowed: int, reason: str
+) -> None:
     """When the first node cannot be read, the next should say that it waits for its turn only if the PDB allows one."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=allowed))
     for node in server.nodes(2):
         server.pod(node)
-    server.faults.add(match("get", NODES, name="n0"), BROKEN)
+    server.faults.add(match("get", NODES, name="n0"), INTERNAL_ERROR)
     async with drainer_of(api) as drainer:
         assert not (await drainer.step("n0")).failed
         assert (await drainer.step("n1")).blocked == {"default/web-1": reason}
 
 
-async def test_a_late_node_with_nothing_to_evict(server: Simulation, api: Any) -> None:
+async def test_late_node_with_nothing_to_evict_releases_the_next(server: Simulation, api: Any) -> None:
     """When the first node is read late and its pods are already terminating, the next should go on at that moment."""
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -93,7 +95,7 @@ async def test_a_slow_read_costs_no_turn(server: Simulation, api: Any) -> None:
     assert (evicted_at(server, first), set(woken_before_eviction)) == (3.5, {"n0"})
 
 
-async def test_a_wake_during_a_step_that_is_ignored(server: Simulation, api: Any) -> None:
+async def test_ignored_wake_does_not_delay_the_next_node(server: Simulation, api: Any) -> None:
     """When an operator ignores a wake that came during a step, the next node should not wait for that node later."""
     block(server)
     first, second = map(server.pod, server.nodes(2))
@@ -110,7 +112,7 @@ async def test_a_wake_during_a_step_that_is_ignored(server: Simulation, api: Any
     assert evicted_at(server, second) == 10
 
 
-async def test_a_budget_that_stops_selecting_a_pod(server: Simulation, api: Any) -> None:
+async def test_pod_is_evicted_once_its_pdb_deselects_it(server: Simulation, api: Any) -> None:
     """When the selector of a blocking PDB is changed to other pods, the waiting pod should be evicted at once."""
     block(server)
     pod = server.pod(*server.nodes(1))
@@ -120,7 +122,7 @@ async def test_a_budget_that_stops_selecting_a_pod(server: Simulation, api: Any)
 
 
 @pytest.mark.parametrize("change", ["is used up", "is edited"])
-async def test_a_cached_status_that_is_wrong(server: Simulation, api: Any, change: str) -> None:
+async def test_rejection_corrects_the_reason_from_a_stale_status(server: Simulation, api: Any, change: str) -> None:
     """When a PDB rejects what its cached status allows, the report should say whether it lacks a ready pod."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=1))
     server.pod(*server.nodes(1))
@@ -133,28 +135,28 @@ async def test_a_cached_status_that_is_wrong(server: Simulation, api: Any, chang
     assert (server.refused, reason == UNTIL_READY) == (1, change == "is used up")
 
 
-async def test_a_disruption_that_someone_else_takes(server: Simulation, api: Any) -> None:
+async def test_lost_disruption_does_not_postpone_the_probe(server: Simulation, api: Any) -> None:
     """When another client uses up a disruption first, the rejection should not postpone the PDB's next probe."""
     block(server)
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(1))
     server.later(10, unblock, server)
     server.later(10.5, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 0}})
-    await failure(api, "n0", timeout=50)
+    await failing_drain(api, "n0", timeout=50)
     assert times_of(server, EVICTION) == [10, 30]
 
 
-async def test_a_budget_that_blocks_again(server: Simulation, api: Any) -> None:
+async def test_probe_interval_restarts_when_a_pdb_blocks_again(server: Simulation, api: Any) -> None:
     """When a PDB allows one eviction and then blocks again, the next probe should be a full interval after that."""
     block(server)
     for node in server.nodes(1) * 2:
         server.pod(node)
     server.later(10, unblock, server)
-    await failure(api, "n0", timeout=50)
+    await failing_drain(api, "n0", timeout=50)
     assert times_of(server, EVICTION) == [10, 40]
 
 
-async def test_a_budget_that_never_blocked(server: Simulation, api: Any) -> None:
+async def test_pdb_that_never_blocked_records_no_latency(server: Simulation, api: Any) -> None:
     """When the status of a PDB changes that has allowed disruptions all along, no resume latency should be recorded."""
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -166,7 +168,7 @@ async def test_a_budget_that_never_blocked(server: Simulation, api: Any) -> None
     assert registry.get_sample_value("eviction_resume_latency_seconds_count") == 0
 
 
-async def test_a_pod_without_a_ready_condition(server: Simulation, api: Any) -> None:
+async def test_missing_ready_condition_is_not_reported_as_unready(server: Simulation, api: Any) -> None:
     """When a blocked pod has no Ready condition, the report should not claim that the pod is not ready."""
     block(server)
     server.patch(PODS, server.pod(*server.nodes(1)), {"status": {"conditions": None}})
@@ -177,15 +179,15 @@ async def test_a_pod_without_a_ready_condition(server: Simulation, api: Any) -> 
 # ---------------------------------------------------------------- evictions
 
 
-async def test_errors_whose_messages_differ(server: Simulation, api: Any) -> None:
+async def test_report_keeps_the_first_error_message(server: Simulation, api: Any) -> None:
     """When each 500 has another message, the report should keep the first, so that it does not change on each retry."""
     server.pod(*server.nodes(1))
-    server.faults.add(EVICTION, BROKEN)
+    server.faults.add(EVICTION, INTERNAL_ERROR)
     server.faults.add(EVICTION, faults.status_answer(500, "InternalError", "port 4711"), times=None)
-    assert "etcd is away" in str(await failure(api, "n0", timeout=10))
+    assert "etcd is away" in str(await failing_drain(api, "n0", timeout=10))
 
 
-async def test_errors_under_two_budgets(server: Simulation, api: Any) -> None:
+async def test_each_failing_pdb_counts_as_one_blocked_key(server: Simulation, api: Any) -> None:
     """When a node's evictions fail under two PDBs, each PDB should count as one blocked key."""
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -193,14 +195,14 @@ async def test_errors_under_two_budgets(server: Simulation, api: Any) -> None:
     for app in ("web", "web", "db"):
         server.budget(app, 2)
         server.pod("n0", app)
-    server.faults.add(EVICTION, BROKEN, times=None)
+    server.faults.add(EVICTION, INTERNAL_ERROR, times=None)
     async with drainer_of(api, metrics=metrics) as drainer:
         await drainer.step("n0")
         (gauge,) = (metric for metric in registry.collect() if metric.name == "eviction_blocked_keys")
     assert sum(sample.value for sample in gauge.samples) == 2
 
 
-async def test_a_step_that_is_cancelled_during_evictions(server: Simulation, api: Any) -> None:
+async def test_next_step_resends_cancelled_evictions(server: Simulation, api: Any) -> None:
     """When a step is cancelled with one eviction in flight and one queued, the next step should send both."""
     server.budget("web", 2)
     for node in server.nodes(1) * 2:
@@ -212,7 +214,7 @@ async def test_a_step_that_is_cancelled_during_evictions(server: Simulation, api
         assert sorted((await drainer.step("n0")).evicted) == ["default/web-0", "default/web-1"]
 
 
-async def test_a_pod_that_is_gone_before_the_response(server: Simulation, api: Any) -> None:
+async def test_pod_deleted_before_the_response_counts_as_evicted(server: Simulation, api: Any) -> None:
     """When a pod has disappeared by the time that its eviction is confirmed, it should count as evicted."""
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
@@ -226,17 +228,19 @@ async def test_a_pod_that_is_gone_before_the_response(server: Simulation, api: A
 
 
 @pytest.mark.parametrize(("phase", "times"), [("Running", [0, 5]), ("Succeeded", [0, 2, 7])])
-async def test_a_rejected_pod_changes(server: Simulation, api: Any, phase: str, times: list[int]) -> None:
+async def test_rejected_pod_is_retried_early_only_when_it_finishes(
+    server: Simulation, api: Any, phase: str, times: list[int]
+) -> None:
     """When a rejected pod changes twice, it should be retried early only at the moment at which it finishes."""
     pod = server.pod(*server.nodes(1))
     server.evictions.deny("later")
     server.later(2, lambda: server.edit(pod, phase, annotations={"change": "1"}))
     server.later(3, lambda: server.edit(pod, annotations={"change": "2"}))
-    await failure(api, "n0", timeout=8)
+    await failing_drain(api, "n0", timeout=8)
     assert times_of(server, EVICTION) == times
 
 
-async def test_a_pod_that_is_replaced_during_its_eviction(server: Simulation, api: Any) -> None:
+async def test_replaced_pod_is_counted_as_gone(server: Simulation, api: Any) -> None:
     """When an eviction meets a new pod of the same name, the metrics should count the old pod as gone."""
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -248,7 +252,7 @@ async def test_a_pod_that_is_replaced_during_its_eviction(server: Simulation, ap
     assert registry.get_sample_value("eviction_attempts_total", {"result": "gone"}) == 1
 
 
-async def test_a_terminating_pod_that_loses_its_labels(server: Simulation, api: Any) -> None:
+async def test_drain_waits_for_a_deselected_terminating_pod(server: Simulation, api: Any) -> None:
     """When a pod that someone else deleted no longer matches `pod_selector`, the drain should still wait for it."""
     pod = server.pod(*server.nodes(1), stops_after=9)
     server.delete(PODS, pod)
@@ -257,7 +261,7 @@ async def test_a_terminating_pod_that_loses_its_labels(server: Simulation, api: 
     assert server.elapsed == 9
 
 
-async def test_a_new_pod_that_replaces_nothing(server: Simulation, api: Any) -> None:
+async def test_unrelated_new_pod_is_evicted_immediately(server: Simulation, api: Any) -> None:
     """When a pod arrives whose workload has had no eviction, it should be evicted without a pause."""
     server.pod(*server.nodes(1), stops_after=5)
     server.later(2, server.pod, "n0", "db")
@@ -268,7 +272,7 @@ async def test_a_new_pod_that_replaces_nothing(server: Simulation, api: Any) -> 
 async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, api: Any) -> None:
     """When listing PDBs fails once, a single node should evict at once, because it competes with no other node."""
     pod = server.pod(*server.nodes(1))
-    server.faults.add(match("list", BUDGETS), BROKEN)
+    server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
     await drain(api, "n0")
     assert evicted_at(server, pod) == 0
 
@@ -276,16 +280,16 @@ async def test_one_node_does_not_wait_for_the_budget_watch(server: Simulation, a
 # ---------------------------------------------------------------- when the next step is due
 
 
-async def test_a_retry_of_the_budget_watch_that_is_overdue(server: Simulation, api: Any) -> None:
+async def test_overdue_watch_retry_requeues_after_a_second(server: Simulation, api: Any) -> None:
     """When the retry of the PDB watch became due during a slow step, the next step should come a second later."""
     server.pod(*server.nodes(1), stops_after=None)
-    server.faults.add(match("list", BUDGETS), BROKEN)
+    server.faults.add(match("list", BUDGETS), INTERNAL_ERROR)
     server.faults.add(EVICTION, faults.Delay(3))
     async with drainer_of(api) as drainer:
         assert (await drainer.step("n0")).requeue == Requeue.after(1)
 
 
-async def test_a_poll_that_fails(server: Simulation, api: Any) -> None:
+async def test_failed_poll_is_retried_after_a_second(server: Simulation, api: Any) -> None:
     """When a poll fails while all pods wait for their PDB, the step should ask for a retry after a second."""
     block(server)
     server.pod(*server.nodes(1))
@@ -293,11 +297,11 @@ async def test_a_poll_that_fails(server: Simulation, api: Any) -> None:
     async with drainer_of(api) as drainer:
         await drainer.step("n0")
         await asyncio.sleep(2)
-        server.faults.add(match("get", NODES), BROKEN)
+        server.faults.add(match("get", NODES), INTERNAL_ERROR)
         assert (await drainer.step("n0")).requeue == Requeue.after(1)
 
 
-async def test_polls_beside_a_blocked_pod(server: Simulation, api: Any) -> None:
+async def test_blocked_pod_does_not_stop_polling(server: Simulation, api: Any) -> None:
     """When pods may not be watched, a terminating pod should be polled for although another pod waits for its PDB."""
     block(server)
     server.pod(*server.nodes(1))
@@ -310,21 +314,21 @@ async def test_polls_beside_a_blocked_pod(server: Simulation, api: Any) -> None:
 # ---------------------------------------------------------------- changes to the node
 
 
-async def test_a_step_for_a_node_that_does_not_exist(api: Any) -> None:
+async def test_step_fails_for_a_missing_node(api: Any) -> None:
     """When an operator names a node that has never existed, the first step should fail it."""
     async with drainer_of(api) as drainer:
         assert await drainer.step("n9") == NodeProgress("n9", failed=True, problem="the node does not exist")
 
 
-async def test_a_cordon_that_keeps_failing(server: Simulation, api: Any) -> None:
+async def test_failing_cordon_is_abandoned_after_15_seconds(server: Simulation, api: Any) -> None:
     """When a drain has no timeout and its cordon keeps failing, it should give up with the attempt after 15 seconds."""
     server.nodes(1)
-    server.faults.add(match("patch", NODES), BROKEN, times=None)
-    await failure(api, "n0", timeout=None)
+    server.faults.add(match("patch", NODES), INTERNAL_ERROR, times=None)
+    await failing_drain(api, "n0", timeout=None)
     assert times_of(server, match("patch", NODES)) == [0, 1, 3, 7, 15]
 
 
-async def test_a_node_that_becomes_unreachable(server: Simulation, api: Any) -> None:
+async def test_pod_on_an_unreachable_node_is_only_unconfirmed(server: Simulation, api: Any) -> None:
     """When the kubelet stops reporting while a pod terminates, that pod should be unconfirmed, and not also skipped."""
     server.pod(*server.nodes(1), stops_after=None)
     server.later(2, server.report, "n0", "Unknown")
@@ -332,7 +336,7 @@ async def test_a_node_that_becomes_unreachable(server: Simulation, api: Any) -> 
     assert (node.unconfirmed, node.skipped) == (("default/web-0",), ())
 
 
-async def test_a_heartbeat_between_steps(server: Simulation, api: Any) -> None:
+async def test_node_heartbeat_keeps_the_drain_state(server: Simulation, api: Any) -> None:
     """When the node's status changes and the next step comes ten seconds later, the drain should not be forgotten."""
     server.pod(*server.nodes(1), stops_after=None)
     async with drainer_of(api) as drainer:
@@ -342,7 +346,7 @@ async def test_a_heartbeat_between_steps(server: Simulation, api: Any) -> None:
         assert (await drainer.step("n0")).evicted == ("default/web-0",)
 
 
-async def test_an_uncordon_without_a_wait_for_volumes(server: Simulation, api: Any) -> None:
+async def test_uncordon_is_reverted_when_volumes_are_ignored(server: Simulation, api: Any) -> None:
     """When a drain that ignores volumes has its node uncordoned, it should cordon it again at once."""
     server.pod(*server.nodes(1), stops_after=9)
     server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -350,7 +354,7 @@ async def test_an_uncordon_without_a_wait_for_volumes(server: Simulation, api: A
     assert times_of(server, match("patch", NODES)) == [0, 2]
 
 
-async def test_a_pod_changes_after_an_uncordon(server: Simulation, api: Any) -> None:
+async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, api: Any) -> None:
     """When a tolerating pod changes between an uncordon and the next step, its event should wake the node as usual."""
     block(server)
     pod = server.pod(*server.nodes(1), tolerations=TOLERATES)
@@ -369,7 +373,7 @@ async def test_a_pod_changes_after_an_uncordon(server: Simulation, api: Any) -> 
 # ---------------------------------------------------------------- pods that tolerate the cordon
 
 
-async def test_a_replica_on_a_node_that_begins_later(server: Simulation, api: Any) -> None:
+async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
     """When a node's drain begins after an eviction elsewhere, its own replica should not pass for the replacement."""
     nodes = server.nodes(2)
     for node in nodes:
@@ -378,7 +382,7 @@ async def test_a_replica_on_a_node_that_begins_later(server: Simulation, api: An
     assert (node.evicted, node.left) == (("default/web-1",), ())
 
 
-async def test_a_replica_that_becomes_readable(server: Simulation, api: Any) -> None:
+async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
     """When an undecodable replica is repaired after an eviction, it should not pass for the replacement."""
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
@@ -389,7 +393,7 @@ async def test_a_replica_that_becomes_readable(server: Simulation, api: Any) -> 
     assert (node.evicted, node.left) == (("default/web-0", "default/web-1"), ())
 
 
-async def test_a_new_pod_that_only_a_list_shows(server: Simulation, api: Any) -> None:
+async def test_new_pod_found_by_a_list_is_evicted(server: Simulation, api: Any) -> None:
     """When a list shows a new tolerating pod that replaces no evicted pod, it should be evicted."""
     server.pod(*server.nodes(1), stops_after=5)
     server.forbid(PODS, "watch")
@@ -397,7 +401,7 @@ async def test_a_new_pod_that_only_a_list_shows(server: Simulation, api: Any) ->
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
 
 
-async def test_replacements_of_many_workloads(server: Simulation, api: Any) -> None:
+async def test_replacements_of_many_workloads_are_recognized(server: Simulation, api: Any) -> None:
     """When the pods of several StatefulSets return one after another, each should be recognized as a replacement."""
     server.nodes(1)
     for number in range(8):
@@ -413,7 +417,9 @@ async def test_replacements_of_many_workloads(server: Simulation, api: Any) -> N
 
 
 @pytest.mark.parametrize(("phase", "seconds"), [("Running", 11), ("Succeeded", 0)])
-async def test_a_replica_that_someone_else_deleted(server: Simulation, api: Any, phase: str, seconds: int) -> None:
+async def test_last_replica_waits_for_an_externally_deleted_one(
+    server: Simulation, api: Any, phase: str, seconds: int
+) -> None:
     """When the other replica was already terminating, the last one should wait for it, unless it had finished."""
     nodes = server.nodes(2)
     other, last = (server.pod(node, stops_after=9) for node in nodes)
@@ -423,7 +429,7 @@ async def test_a_replica_that_someone_else_deleted(server: Simulation, api: Any,
     assert evicted_at(server, last) == seconds
 
 
-async def test_a_replica_on_a_forgotten_node(server: Simulation, api: Any) -> None:
+async def test_last_replica_waits_for_one_on_a_forgotten_node(server: Simulation, api: Any) -> None:
     """When an operator gives up a node whose replica is still terminating, the last ready pod should still wait."""
     for node in server.nodes(2):
         server.pod(node, stops_after=9)
@@ -433,7 +439,7 @@ async def test_a_replica_on_a_forgotten_node(server: Simulation, api: Any) -> No
         assert "the last ready pod" in (await drainer.step("n1")).blocked["default/web-1"]
 
 
-async def test_a_replica_whose_eviction_is_slow(server: Simulation, api: Any) -> None:
+async def test_last_replica_waits_for_a_slow_eviction(server: Simulation, api: Any) -> None:
     """When the other replica's eviction is in flight for longer than a grace period, the last one should wait on."""
     nodes = server.nodes(2)
     first, last = map(server.pod, nodes)
@@ -468,7 +474,7 @@ async def test_volumes_are_checked_after_the_pods(server: Simulation, api: Any) 
 
 
 @pytest.mark.parametrize("uncordoned", [False, True])
-async def test_a_read_that_fails_while_a_volume_detaches(server: Simulation, api: Any, uncordoned: bool) -> None:
+async def test_failed_read_keeps_a_cordoned_node_detaching(server: Simulation, api: Any, uncordoned: bool) -> None:
     """When a read of an empty node fails, the node should still count as empty, unless it has been uncordoned."""
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
@@ -478,20 +484,20 @@ async def test_a_read_that_fails_while_a_volume_detaches(server: Simulation, api
         if uncordoned:
             server.patch(NODES, "n0", {"spec": {"unschedulable": None}})
             await asyncio.sleep(1)
-        server.faults.add(match("get", NODES), BROKEN)
+        server.faults.add(match("get", NODES), INTERNAL_ERROR)
         progress = await drainer.step("n0")
     assert (progress.detaching, progress.requeue) == (not uncordoned, Requeue.after(1))
 
 
-async def test_volumes_that_cannot_be_checked(server: Simulation, api: Any) -> None:
+async def test_unchecked_volumes_are_named_from_the_node_status(server: Simulation, api: Any) -> None:
     """When VolumeAttachments can never be listed, the report should name the volumes in the node's status."""
     server.nodes(1)
     server.attach("n0", "disk", 0)
-    server.faults.add(match("list", ATTACHMENTS), BROKEN, times=None)
+    server.faults.add(match("list", ATTACHMENTS), INTERNAL_ERROR, times=None)
     assert (await drain(api, "n0", volume_timeout=5)).nodes["n0"].volumes == ("kubernetes.io/csi/disk.test^disk",)
 
 
-async def test_several_claims_that_cannot_be_read(server: Simulation, api: Any) -> None:
+async def test_forbidden_claims_do_not_delay_the_drain(server: Simulation, api: Any) -> None:
     """When two pods stay and their claims may not be read, the drain should wait for neither of their volumes."""
     for node in server.nodes(1) * 2:
         server.pod(node, "agent", owner="DaemonSet", detaches_after=1)

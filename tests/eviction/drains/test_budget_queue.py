@@ -37,10 +37,12 @@ PODS = st.builds(
     probe_at=st.sampled_from([NOW, NOW + 20]),
     uncounted=st.sampled_from([{}, {"a": NOW + 1}, {"a": NOW - 1}]),
 )
-def test_any_queue(
+def test_disruptions_are_granted_in_order_up_to_the_limit(
     nodes: list[list[PodState]], headroom: int, needs_all: bool, probe_at: float, uncounted: dict[str, float]
 ) -> None:
-    """When nodes wait at a budget, it should give out no more than there is, in their order, and always name a next time."""
+    """When nodes queue for a PDB, it should grant at most the allowed disruptions, in node order, and schedule a
+    recheck if all wait.
+    """
     queue = BudgetQueue({}, probe_at, uncounted)
     for rank, pods in reversed(list(enumerate(nodes))):
         queue.put(QueueEntry.of(NodeState(f"n{rank}", RULES, rank), pods))
@@ -72,7 +74,7 @@ def waiting_node(name: str, rank: int, state: State = State.WAITING, overdue_at:
     return QueueEntry.of(NodeState(name, RULES, rank, overdue_at=overdue_at), [pod])
 
 
-def test_a_node_whose_drain_begins_again() -> None:
+def test_restarted_drain_moves_to_the_back() -> None:
     """When a node is forgotten during a step and its new drain joins the queue, it should move to the back."""
     queue = BudgetQueue()
     for name, rank in [("n0", 0), ("n1", 1), ("n0", 2)]:
@@ -90,7 +92,7 @@ def test_a_node_whose_drain_begins_again() -> None:
     ],
     ids=["blocked", "a pod is chosen", "a request is in flight", "a node is overdue"],
 )
-def test_which_decisions_can_be_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
+def test_only_idle_decisions_are_reused(headroom: int, state: State, overdue_at: float, is_idle: bool) -> None:
     """When a pod is chosen or in flight, or a node is skipped, the decision should not be kept for later steps."""
     queue = BudgetQueue(probe_at=NOW + 20)
     queue.put(waiting_node("n0", 0, state, overdue_at))

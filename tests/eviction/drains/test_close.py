@@ -28,7 +28,7 @@ def handlers(factory):
 
 
 @pytest.mark.parametrize("names_its_node", [False, True])
-async def test_many_drainers_on_one_factory(server, factory, names_its_node):
+async def test_closed_drainers_leak_nothing(server, factory, names_its_node):
     """When many Drainers are closed beside one that stays, none of their handlers, tasks or memory should remain."""
     nodes = server.nodes(11)
     server.budget("web", 0)
@@ -86,7 +86,7 @@ async def test_blocked_nodes_are_given_up(server, factory):
 
 
 @pytest.mark.parametrize("seconds", [0, 1])
-async def test_close_during_a_step(server, factory, seconds):
+async def test_close_waits_for_a_running_step(server, factory, seconds):
     """When a step is starting the informers or evicting a pod, `close` should return after it, and leave no informer."""
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(3))
@@ -98,7 +98,7 @@ async def test_close_during_a_step(server, factory, seconds):
 
 
 @pytest.mark.parametrize("state", ["unused", "used", "its factory has stopped"])
-async def test_a_closed_drainer(server, factory, state):
+async def test_step_after_close_raises(server, factory, state):
     """When a Drainer is closed, even several times at once, a further step should raise and cordon nothing."""
     server.nodes(2)
     drainer = Drainer(factory, wake=lambda _: None)

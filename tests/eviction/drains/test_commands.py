@@ -22,9 +22,9 @@ from tests.clients import CLIENTS, open_client
 
 from .simulation import EVICTION, GRACE, PODS, TOLERATES, Simulation
 
-BROKEN = faults.status_answer(500, "InternalError", "etcd is away")
+INTERNAL_ERROR = faults.status_answer(500, "InternalError", "etcd is away")
 FORBIDDEN = faults.status_answer(403, "Forbidden", "no")
-NEVER = "even with all its pods ready: add a replica or lower its minAvailable"
+STUCK_PDB_ADVICE = "even with all its pods ready: add a replica or lower its minAvailable"
 NO_ROUTE = faults.Answer(404, "default backend")
 
 
@@ -32,14 +32,16 @@ def logged(caplog: pytest.LogCaptureFixture, level: int = logging.WARNING) -> li
     return [one.getMessage() for one in caplog.records if one.levelno >= level]
 
 
-async def failure(api: Any, nodes: Any, **options: Any) -> DrainError:
+async def failing_drain(api: Any, nodes: Any, **options: Any) -> DrainError:
     with pytest.raises(DrainError) as raised:
         await drain(api, nodes, **{"timeout": 100, **options})
     return raised.value
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-async def test_cordon_drain_uncordon(server: Simulation, client: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_drain_skips_daemonsets_static_pods_and_other_nodes(
+    server: Simulation, client: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a node is drained, it should return once the pods are gone, and leave DaemonSets, static pods and other nodes."""
     server.nodes(2)
     web = server.pod("n0", stops_after=17)
@@ -55,7 +57,7 @@ async def test_cordon_drain_uncordon(server: Simulation, client: str, caplog: py
             await cordon(api, "n9")
 
 
-async def test_on_the_plain_fake_server(caplog: pytest.LogCaptureFixture) -> None:
+async def test_drain_works_on_the_plain_fake_server(caplog: pytest.LogCaptureFixture) -> None:
     """When a user's test has only a node and a pod, it should be drained without a warning."""
     async with FakeApiServer([NODES, PODS]) as server, server.api_client() as api:
         evictions = FakeEvictions(server)
@@ -75,37 +77,37 @@ async def test_all_nodes_are_cordoned_first(server: Simulation, api: Any) -> Non
     assert [time for time, _, _ in server.evicted] == [5, 5]
 
 
-async def test_on_cordon(server: Simulation, api: Any) -> None:
+async def test_on_cordon_is_called_once_per_newly_cordoned_node(server: Simulation, api: Any) -> None:
     """When some nodes are cordoned already, `on_cordon` should hear once of each node that the drain itself cordons."""
-    nodes, heard = server.nodes(3), list[str]()
+    nodes, reports = server.nodes(3), list[str]()
     for node in ("n1", "n2"):
         await cordon(api, node)
     server.pod("n2", stops_after=9)
-    server.faults.add(match("patch", NODES, name="n0"), BROKEN)
-    await drain(api, nodes, dry_run=True, on_cordon=heard.append)
-    assert heard == []
-    server.faults.add(match("patch", NODES, name="n0"), BROKEN)
+    server.faults.add(match("patch", NODES, name="n0"), INTERNAL_ERROR)
+    await drain(api, nodes, dry_run=True, on_cordon=reports.append)
+    assert reports == []
+    server.faults.add(match("patch", NODES, name="n0"), INTERNAL_ERROR)
     server.later(5, server.patch, NODES, "n2", {"spec": {"unschedulable": None}})
-    await drain(api, nodes, on_cordon=heard.append)
-    assert heard == ["n0", "n2"]
+    await drain(api, nodes, on_cordon=reports.append)
+    assert reports == ["n0", "n2"]
 
 
 # ---------------------------------------------------------------- done means gone
 
 
-async def test_pages_that_repeat(server: Simulation, api: Any) -> None:
+async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, api: Any) -> None:
     """When the list of pods answers with the same page again and again, the drain should say so and back off."""
     server.nodes(1)
     page = {"kind": "PodList", "metadata": {"resourceVersion": "1", "continue": "again"}, "items": []}
     server.faults.add(match("list", PODS), faults.Answer(200, json.dumps(page)), times=500)
-    assert "the server repeats itself" in str(await failure(api, "n0", timeout=30))
+    assert "the server repeats itself" in str(await failing_drain(api, "n0", timeout=30))
     assert len(server.lists(PODS)) < 50
 
 
 @pytest.mark.parametrize(
-    "fault", [faults.DropEvents(), BROKEN, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
+    "fault", [faults.DropEvents(), INTERNAL_ERROR, FORBIDDEN, faults.NoAnswer()], ids=lambda one: type(one).__name__
 )
-async def test_watches_that_do_not_work(server: Simulation, api: Any, fault: Any) -> None:
+async def test_drain_finishes_without_working_watches(server: Simulation, api: Any, fault: Any) -> None:
     """When no watch delivers anything, it should still find a pod that comes late, and end only after the last one."""
     server.nodes(1)
     server.pod("n0", stops_after=10)
@@ -115,26 +117,30 @@ async def test_watches_that_do_not_work(server: Simulation, api: Any, fault: Any
     assert (server.on("n0"), len(server.evicted)) == ([], 2)
 
 
-async def test_lists_that_fail(server: Simulation, api: Any) -> None:
+async def test_failed_list_does_not_count_as_an_empty_node(server: Simulation, api: Any) -> None:
     """When pods cannot be listed, the node should not count as empty, and the requests should back off."""
-    server.faults.add(match("list", PODS), BROKEN, times=None)
-    assert "n0: time is up; 500 InternalError: list pods.v1: etcd is away" in str(await failure(api, server.nodes(1)))
+    server.faults.add(match("list", PODS), INTERNAL_ERROR, times=None)
+    assert "n0: time is up; 500 InternalError: list pods.v1: etcd is away" in str(
+        await failing_drain(api, server.nodes(1))
+    )
     assert len(server.lists(PODS)) <= 20
 
 
 @pytest.mark.parametrize("at", [0, 3])
 @pytest.mark.parametrize("bad", [b"7", b'"\xff"', b"Running"], ids=["type", "utf-8", "json"])
-async def test_a_pod_that_cannot_be_read(server: Simulation, api: Any, bad: bytes, at: int) -> None:
+async def test_invalid_pod_fails_the_drain_before_the_timeout(
+    server: Simulation, api: Any, bad: bytes, at: int
+) -> None:
     """When a pod is or becomes unreadable, it should be named once the others are gone, without waiting for the timeout."""
     server.nodes(1)
     server.budget("db", 0)
     db, _ = server.pod("n0", "db"), server.pod("n0", stops_after=5)
     server.later(at, server.store, server.get(PODS, db), lambda raw: raw.replace(b'"Running"', bad))
-    assert f"1 pod not evicted: default/{db} (cannot be read: " in str(await failure(api, "n0"))
+    assert f"1 pod not evicted: default/{db} (cannot be read: " in str(await failing_drain(api, "n0"))
     assert server.elapsed == 5
 
 
-async def test_a_new_pod_of_the_same_name(server: Simulation, api: Any) -> None:
+async def test_same_name_pod_on_another_node_is_ignored(server: Simulation, api: Any) -> None:
     """When a StatefulSet's pod is back on another node under its name, it should be neither waited for nor evicted."""
     server.nodes(2)
     name = server.pod("n0", owner="StatefulSet")
@@ -144,7 +150,7 @@ async def test_a_new_pod_of_the_same_name(server: Simulation, api: Any) -> None:
     assert (server.on("n1"), len(server.evicted)) == ([name], 2)
 
 
-async def test_a_selector(server: Simulation, api: Any) -> None:
+async def test_pod_selector_limits_the_drain(server: Simulation, api: Any) -> None:
     """When pods are selected, others should not matter, and one that loses its label while it stops be waited for."""
     server.nodes(1)
     db, bare = server.pod("n0", "db", stops_after=9), server.pod("n0", owner="")
@@ -159,7 +165,7 @@ async def test_a_selector(server: Simulation, api: Any) -> None:
     assert server.on("n0") == [bare]
 
 
-async def test_a_node_that_is_uncordoned_meanwhile(
+async def test_uncordoned_node_is_cordoned_again(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When another program uncordons the node, it should be cordoned again, and what has landed be evicted."""
@@ -172,35 +178,35 @@ async def test_a_node_that_is_uncordoned_meanwhile(
     assert logged(caplog) == ["n0: was uncordoned during its drain; cordoning it again"]
 
 
-async def test_a_program_that_keeps_uncordoning(server: Simulation, api: Any) -> None:
+async def test_repeated_uncordons_fail_the_drain(server: Simulation, api: Any) -> None:
     """When every cordon is undone, it should stop fighting and say so, and not call the node drained."""
     server.pod(*server.nodes(1), stops_after=9)
     for tenth in range(1, 100):
         server.later(tenth / 10, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
-    assert "another program keeps uncordoning the node" in str(await failure(api, "n0"))
+    assert "another program keeps uncordoning the node" in str(await failing_drain(api, "n0"))
     assert sum(one.method == "PATCH" for one in server.requests) == 4
 
 
-async def test_a_node_that_is_replaced(server: Simulation, api: Any) -> None:
+async def test_replaced_node_is_not_cordoned(server: Simulation, api: Any) -> None:
     """When a new machine takes the node's name, it should not be cordoned."""
     server.pod(*server.nodes(1), stops_after=None)
     server.later(3, lambda: (server.delete(NODES, "n0"), server.nodes(1)))
-    assert "was replaced" in str(await failure(api, "n0"))
+    assert "was replaced" in str(await failing_drain(api, "n0"))
     assert not server.cordoned("n0")
 
 
 # ---------------------------------------------------------------- errors
 
 
-async def test_time_is_up(server: Simulation, api: Any) -> None:
+async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: Any) -> None:
     """When time is up, the error should name every pod in the way and carry the result so far."""
     nodes = server.nodes(2)
     server.budget("db", 0)
     blocked, stuck = [server.pod("n0", "db") for _ in range(7)], server.pod("n0", stops_after=None)
-    error = await failure(api, nodes, timeout=45)
+    error = await failing_drain(api, nodes, timeout=45)
     assert server.elapsed == pytest.approx(45)
     assert str(error).startswith("1 of 2 nodes not drained\nn0: time is up; 7 pods not evicted")
-    assert all(f"{pod} (disruption budget db allows no disruption {NEVER})" in str(error) for pod in blocked)
+    assert all(f"{pod} (disruption budget db allows no disruption {STUCK_PDB_ADVICE})" in str(error) for pod in blocked)
     assert f"{stuck} (terminating)" in str(error)
     assert "and 2 more" in error.result.nodes["n0"].message
     assert (error.result.nodes["n1"].done, server.cordoned("n0")) == (True, True)
@@ -208,20 +214,20 @@ async def test_time_is_up(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
-async def test_a_request_that_hangs(server: Simulation, api: Any, verb: str) -> None:
+async def test_hanging_request_ends_at_the_timeout(server: Simulation, api: Any, verb: str) -> None:
     """When a request gets no answer, it should end at the timeout."""
     server.pod(*server.nodes(1))
     server.faults.add(match(verb), faults.NoAnswer(), times=None)
-    assert "time is up" in str(await failure(api, "n0", timeout=12))
+    assert "time is up" in str(await failing_drain(api, "n0", timeout=12))
     assert server.elapsed == pytest.approx(12)
 
 
-TROUBLES: dict[str, Callable[[Simulation], object]] = {
+PERMANENT_FAILURES: dict[str, Callable[[Simulation], object]] = {
     "without a controller: force=True evicts it": lambda server: server.pod("n0", owner=""),
     "delete_emptydir_data=True evicts it": lambda server: server.pod("n0", volumes=[{"emptyDir": {}}]),
     "n0: the node does not exist": lambda server: server.delete(NODES, "n0"),
     "n0: not cordoned: 403": lambda server: server.faults.add(match("patch", name="n0"), FORBIDDEN, times=None),
-    "n0: not cordoned: 500": lambda server: server.faults.add(match("patch", name="n0"), BROKEN, times=None),
+    "n0: not cordoned: 500": lambda server: server.faults.add(match("patch", name="n0"), INTERNAL_ERROR, times=None),
     "web-0 (forbidden: no)": lambda server: server.faults.add(match("create", name="web-0"), FORBIDDEN, times=None),
     "n0: not cordoned: 404": lambda server: server.faults.add(match(name="n0"), NO_ROUTE, times=None),
     "resets spec.unschedulable": lambda server: server.faults.add(
@@ -235,54 +241,58 @@ TROUBLES: dict[str, Callable[[Simulation], object]] = {
 }
 
 
-@pytest.mark.parametrize("text", TROUBLES)
-async def test_trouble_that_needs_a_person(server: Simulation, api: Any, text: str) -> None:
-    """When only a person can help one node, it should not wait for the timeout, and drain the node that shares its budget."""
+@pytest.mark.parametrize("text", PERMANENT_FAILURES)
+async def test_permanent_failure_ends_only_its_own_node(server: Simulation, api: Any, text: str) -> None:
+    """When one node needs manual intervention, it should fail that node early, and drain the node that shares its PDB."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     for node in ("n0", "n1", "n1"):
         server.pod(node)
-    TROUBLES[text](server)
-    error = await failure(api, nodes, timeout=3600)
+    PERMANENT_FAILURES[text](server)
+    error = await failing_drain(api, nodes, timeout=3600)
     assert text in str(error)
     assert (error.result.nodes["n1"].done, server.on("n1")) == (True, [])
     assert server.elapsed < (40 if "500" in text else 8)
 
 
 @pytest.mark.parametrize(("resource", "verb"), [(NODES, "get"), (NODES, "patch"), (PODS, "list"), (PODS, "create")])
-async def test_a_missing_right(server: Simulation, api: Any, resource: Resource, verb: str) -> None:
-    """When a right is missing, it should be named within seconds; two refusals of a starting server should end nothing."""
+async def test_missing_permission_is_reported_quickly(
+    server: Simulation, api: Any, resource: Resource, verb: str
+) -> None:
+    """When an RBAC permission is missing, it should report that within seconds, but tolerate two transient 403s."""
     server.pod(*server.nodes(1))
     server.forbid(resource, verb)
-    assert f"cannot {verb} resource" in str(await failure(api, "n0"))
+    assert f"cannot {verb} resource" in str(await failing_drain(api, "n0"))
     assert server.elapsed <= 3
     server.allow(resource)
     server.faults.add(match(verb, resource), FORBIDDEN, times=2)
     assert (await drain(api, "n0")).done
 
 
-async def test_no_server(server: Simulation, api: Any) -> None:
+async def test_initial_outage_is_waited_out_only_with_a_timeout(server: Simulation, api: Any) -> None:
     """When the server is away from the start, it should wait for it if there is a timeout, and else give up."""
     server.nodes(1)
-    server.faults.add(match(), BROKEN, times=None)
-    assert "not cordoned" in str(await failure(api, "n0", timeout=None))
+    server.faults.add(match(), INTERNAL_ERROR, times=None)
+    assert "not cordoned" in str(await failing_drain(api, "n0", timeout=None))
     server.later(100, server.faults.clear)
     assert (await drain(api, "n0", timeout=600)).done
 
 
 @pytest.mark.parametrize(("given", "sent"), [(None, None), (7, 7), (0, 1)])
-async def test_the_flags_of_kubectl(server: Simulation, api: Any, given: int | None, sent: int | None) -> None:
+async def test_lossy_evictions_require_their_flags(
+    server: Simulation, api: Any, given: int | None, sent: int | None
+) -> None:
     """When a pod would be lost, none should be evicted until the flags allow it, and none ever without a grace period."""
     server.pod(*server.nodes(1))
     server.pod("n0", owner="", volumes=[{"emptyDir": {}}])
-    await failure(api, "n0", force=True)
+    await failing_drain(api, "n0", force=True)
     assert server.evicted == []
     await drain(api, "n0", force=True, delete_emptydir_data=True, grace_period=given)
     options = [json.loads(one.body)["deleteOptions"] for one in server.requests if EVICTION(one)]
     assert [one.get("gracePeriodSeconds") for one in options] == [sent, sent]
 
 
-async def test_bad_arguments(server: Simulation, api: Any) -> None:
+async def test_invalid_arguments_raise_before_any_request(server: Simulation, api: Any) -> None:
     """When an argument makes no sense, it should be named before anything is sent."""
     bad: Any
     for bad in ("", "n0,n1", "node/n0", "n0\n", ["n0", None], None, {"metadata": {"name": "n0"}}):
@@ -302,7 +312,9 @@ async def test_bad_arguments(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.parametrize(("budgets", "allowed"), [(BUDGETS, 1), (BUDGETS, 3), (BETA_BUDGETS, 1)])
-async def test_nodes_that_share_a_budget(budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture) -> None:
+async def test_nodes_sharing_a_pdb_finish_in_order(
+    budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture
+) -> None:
     """When nodes share a budget, they should be finished one after the other, at its pace and without a refusal."""
     async with Simulation(budgets) as server, server.api_client() as api:
         nodes = server.nodes(6)
@@ -314,7 +326,7 @@ async def test_nodes_that_share_a_budget(budgets: Resource, allowed: int, caplog
         assert [node for node, _ in groupby(node for _, node, _ in sorted(server.evicted))] == nodes
 
 
-OPENINGS: dict[str, Callable[[Simulation], object]] = {
+WAYS_TO_UNBLOCK: dict[str, Callable[[Simulation], object]] = {
     "headroom": lambda server: server.budget("db", 6),
     "deleted": lambda server: server.delete(BUDGETS, "db"),
     "selector": lambda server: server.patch(BUDGETS, "db", {"spec": {"selector": {"matchLabels": {"app": "x"}}}}),
@@ -322,16 +334,16 @@ OPENINGS: dict[str, Callable[[Simulation], object]] = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("opening", OPENINGS)
-async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> None:
-    """When a budget is closed beside a busy one, it should cost one request per pod, then one per interval, and end when it opens."""
+@pytest.mark.parametrize("opening", WAYS_TO_UNBLOCK)
+async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api: Any, opening: str) -> None:
+    """When a PDB blocks, it should send one request per pod, then one per interval, and finish once the PDB allows it."""
     nodes = server.nodes(3)
     server.budget("db", 0)
     server.budget("web", 1)
     for node in nodes * 2:
         server.pod(node, "db")
         server.pod(node)
-    server.later(250, OPENINGS[opening], server)
+    server.later(250, WAYS_TO_UNBLOCK[opening], server)
     began = asyncio.get_running_loop().time()
     await drain(api, nodes)
     assert (server.elapsed, server.refused) == (pytest.approx(250.5), 6 + 8)
@@ -340,16 +352,18 @@ async def test_a_closed_budget(server: Simulation, api: Any, opening: str) -> No
 
 
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
-async def test_trouble_at_the_head_of_a_queue(server: Simulation, api: Any, trouble: str) -> None:
+async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, trouble: str) -> None:
     """When the first node of a budget cannot use its turn, the next one should get it within seconds."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, *_ = [server.pod(node) for node in nodes * 2]
-    server.faults.add(match("create", name=first), BROKEN if trouble == "fails" else faults.NoAnswer(), times=None)
-    assert (await failure(api, nodes, timeout=10)).result.nodes["n1"].done
+    server.faults.add(
+        match("create", name=first), INTERNAL_ERROR if trouble == "fails" else faults.NoAnswer(), times=None
+    )
+    assert (await failing_drain(api, nodes, timeout=10)).result.nodes["n1"].done
 
 
-async def test_two_drains_at_once(server: Simulation, api: Any) -> None:
+async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> None:
     """When two drains share a node and a budget, both should end at the budget's pace."""
     server.budget("web", 1)
     for node in server.nodes(3) * 2:
@@ -359,7 +373,7 @@ async def test_two_drains_at_once(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.parametrize("observed", [0, 1])
-async def test_a_budget_that_cannot_be_computed(server: Simulation, api: Any, observed: int) -> None:
+async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, api: Any, observed: int) -> None:
     """When the disruption controller fails on a budget, each node that waits for it should name the cause."""
     nodes, cause = server.nodes(2), "jobs.batch does not implement the scale subresource"
     server.budget("web", 0)
@@ -367,20 +381,20 @@ async def test_a_budget_that_cannot_be_computed(server: Simulation, api: Any, ob
     server.patch(BUDGETS, "web", {"status": {"observedGeneration": observed, "conditions": [condition]}})
     for node in nodes:
         server.pod(node)
-    assert str(await failure(api, nodes)).count(f"(disruption budget web failed to sync: {cause})") == 2
+    assert str(await failing_drain(api, nodes)).count(f"(disruption budget web failed to sync: {cause})") == 2
 
 
-async def test_a_webhook_that_is_down(server: Simulation, api: Any) -> None:
+async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: Any) -> None:
     """When evictions fail with a text that changes each time, the report should give the cause, and stay the same."""
     server.pod(*server.nodes(1))
     for port in range(3):
         server.faults.add(EVICTION, faults.status_answer(500, "InternalError", f"failed calling webhook: port {port}"))
-    heard: list[NodeProgress] = []
-    await drain(api, "n0", on_progress=heard.append)
-    assert ["failed calling webhook" in one.message for one in heard] == [True, False, False]
+    reports: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=reports.append)
+    assert ["failed calling webhook" in one.message for one in reports] == [True, False, False]
 
 
-async def test_budgets_that_are_refused_once(server: Simulation, api: Any) -> None:
+async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
     """When a starting server refuses the first read of the budgets, the drain should still go at their pace."""
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
@@ -391,7 +405,7 @@ async def test_budgets_that_are_refused_once(server: Simulation, api: Any) -> No
 
 
 @pytest.mark.long
-async def test_nodes_behind_one_that_is_blocked() -> None:
+async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
     """When a closed budget blocks the first nodes, those that share other budgets with them should finish as without it."""
 
     async def done_at(*, blocked: bool) -> dict[str, float]:
@@ -408,7 +422,7 @@ async def test_nodes_behind_one_that_is_blocked() -> None:
     assert await done_at(blocked=True) == await done_at(blocked=False) == {"n2": 4.5, "n3": 6.5, "n4": 8.5, "n5": 10.5}
 
 
-async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
+async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
     """When enough other pods become healthy, an unready one should go at once, though its budget has no headroom."""
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
@@ -420,7 +434,7 @@ async def test_a_pod_that_is_not_ready(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
-async def test_pods_that_crash(server: Simulation, api: Any, way: str) -> None:
+async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulation, api: Any, way: str) -> None:
     """When a budget blocks a ready pod and two that are not, only those two should get the advice on `AlwaysAllow`."""
     ready, *crashing = [server.pod(node) for node in server.nodes(1) * 3]
     for pod in crashing:
@@ -435,21 +449,21 @@ async def test_pods_that_crash(server: Simulation, api: Any, way: str) -> None:
     elif way == "evict_node":
         text = (await evict_node(api, "n0", server.objects(PODS), throttle=EvictionThrottle())).message
     else:
-        text = str(await failure(api, "n0", timeout=10))
+        text = str(await failing_drain(api, "n0", timeout=10))
     reasons = dict(re.findall(r"default/(\S+) \((disruption budget web allows no disruption.*?)\)", text))
     advice = "; the pod is not ready: unhealthyPodEvictionPolicy: AlwaysAllow in the budget would let it be evicted"
     assert [reasons[pod] for pod in crashing] == [reasons[ready] + advice] * 2
 
 
-async def test_a_pod_that_crashes_behind_a_webhook(server: Simulation, api: Any) -> None:
+async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -> None:
     """When a webhook denies the eviction of a pod that is not ready, no change of a budget should be advised."""
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
     server.evictions.deny("later")
-    assert str(await failure(api, "n0", timeout=10)).endswith("denied the request: later)")
+    assert str(await failing_drain(api, "n0", timeout=10)).endswith("denied the request: later)")
 
 
-async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> None:
+async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: Any) -> None:
     """When a webhook refuses one pod of a budget, it should be asked once per interval, and the others use the headroom."""
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -462,10 +476,10 @@ async def test_a_pod_that_a_webhook_holds_back(server: Simulation, api: Any) -> 
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_no_right_to_read_budgets(
+async def test_forbidden_pdbs_fall_back_to_the_throttle(
     server: Simulation, api: Any, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When budgets may not be read, the throttle should set the pace, and one warning say what the right would buy."""
+    """When RBAC forbids reading PDBs, it should retry at the throttle's interval, and warn once about the permission."""
     server.pod(*server.nodes(1))
     server.budget("web", 0)
     server.forbid(BUDGETS, verb)
@@ -482,7 +496,9 @@ async def test_no_right_to_read_budgets(
 
 
 @pytest.mark.parametrize("hidden", [(b'"Running"', b"7"), (b'"app":', b'"other":')], ids=["unreadable", "not selected"])
-async def test_an_old_pod_that_is_seen_late(server: Simulation, api: Any, hidden: tuple[bytes, bytes]) -> None:
+async def test_old_tolerating_pod_seen_late_is_evicted(
+    server: Simulation, api: Any, hidden: tuple[bytes, bytes]
+) -> None:
     """When a pod from before the cordon tolerates it and is first seen during the drain, it should be evicted, not left."""
     server.pod(*server.nodes(1), stops_after=9)
     pod = server.get(PODS, server.pod("n0", tolerations=TOLERATES))
@@ -494,7 +510,7 @@ async def test_an_old_pod_that_is_seen_late(server: Simulation, api: Any, hidden
 
 
 @pytest.mark.parametrize("dies_at", [0, 10, 50])
-async def test_an_unreachable_node(
+async def test_unreachable_node_leaves_pods_unconfirmed(
     server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a node is or becomes unreachable, its pods should be unconfirmed after their grace period, within their budget."""
@@ -513,7 +529,7 @@ async def test_an_unreachable_node(
 # ---------------------------------------------------------------- reports and cost
 
 
-async def test_a_dry_run(server: Simulation, api: Any) -> None:
+async def test_dry_run_reports_without_changing_anything(server: Simulation, api: Any) -> None:
     """When it is a dry run, it should change nothing, end at once, and tell what would go and what is in the way."""
     server.pod(*server.nodes(1))
     server.pod("n0", "db")
@@ -524,29 +540,31 @@ async def test_a_dry_run(server: Simulation, api: Any) -> None:
     assert (server.resource_version, server.elapsed, result.done) == (version, 0, False)
     assert str(result) == (
         "n0: 1 pod would be evicted: default/web-0; 2 pods not evicted: default/bare-2 (without a controller: force=True"
-        f" evicts it), default/db-1 (disruption budget db allows no disruption {NEVER})\nn9: the node does not exist"
+        f" evicts it), default/db-1 (disruption budget db allows no disruption {STUCK_PDB_ADVICE})\nn9: the node does not exist"
     )
 
 
 @pytest.mark.parametrize("callback", [True, False])
-async def test_progress(server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture) -> None:
+async def test_progress_reports_changes_and_the_log_repeats(
+    server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a drain waits, `on_progress` should hear of changes only; without it the log should repeat itself every minute."""
     caplog.set_level(logging.INFO, "eviction")
     server.pod(*server.nodes(1))
     server.budget("web", 0)
     server.later(200, server.budget, "web", 1)
-    heard: list[str] = []
+    reports: list[str] = []
 
     async def on_progress(progress: NodeProgress) -> None:
-        heard.append(progress.message)
+        reports.append(progress.message)
 
     await drain(api, "n0", on_progress=on_progress if callback else None)
-    blocked = [f"n0: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption {NEVER})"]
+    blocked = [f"n0: 1 pod not evicted: default/web-0 (disruption budget web allows no disruption {STUCK_PDB_ADVICE})"]
     end = ["n0: 1 pod not gone yet: default/web-0 (terminating)", "n0: drained"]
-    assert (heard, logged(caplog, logging.INFO)) == ((blocked + end, []) if callback else ([], blocked * 4 + end))
+    assert (reports, logged(caplog, logging.INFO)) == ((blocked + end, []) if callback else ([], blocked * 4 + end))
 
 
-async def test_a_few_nodes(server: Simulation, api: Any) -> None:
+async def test_small_drain_reads_only_its_own_pods(server: Simulation, api: Any) -> None:
     """When a few nodes are drained, only their pods should be read."""
     await drain(api, server.nodes(3)[:2])
     asked = {one.query.get("fieldSelector") for one in server.lists(PODS) + server.watches(PODS)}
@@ -554,7 +572,7 @@ async def test_a_few_nodes(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.long
-async def test_many_nodes(server: Simulation, api: Any) -> None:
+async def test_large_drain_bounds_watches_and_connections(server: Simulation, api: Any) -> None:
     """When many nodes are drained, it should take a few watches and two dozen connections."""
     nodes, connections = server.nodes(100), []
     for node in nodes[::3]:
@@ -581,7 +599,7 @@ async def test_cancelled(server: Simulation, api: Any, after: float) -> None:
     assert (len(server.requests), server.open_watches()) == (sent, 0)
 
 
-async def test_a_callback_that_raises(server: Simulation, api: Any) -> None:
+async def test_on_progress_exception_ends_the_drain(server: Simulation, api: Any) -> None:
     """When `on_progress` raises, the drain should end with that exception."""
     with pytest.raises(ZeroDivisionError):
         await drain(api, server.nodes(2), on_progress=lambda _: 1 / 0)

@@ -62,14 +62,14 @@ async def work_for_four_evictions(work: Counter[str], *, unrelated: int = 0, blo
         return counted
 
 
-async def test_budgets_of_other_pods(work: Counter[str]) -> None:
+async def test_unrelated_pdbs_add_no_selector_tests(work: Counter[str]) -> None:
     """When a namespace has many PDBs that select no pod of the drain, no eviction should test their selectors."""
     few, many = [await work_for_four_evictions(work, unrelated=count) for count in (1, 40)]
     assert 0 < many["selects"] < 40
     assert many["selects"] <= 2 * few["selects"]  # the number of steps depends on how events are batched
 
 
-async def test_budgets_that_keep_blocking(work: Counter[str]) -> None:
+async def test_unchanged_queues_are_not_decided_again(work: Counter[str]) -> None:
     """When a node also waits for many PDBs that do not change, its steps should not decide their queues again."""
     few, many = [await work_for_four_evictions(work, blocking=count) for count in (1, 40)]
     assert 0 < many["decide"] <= few["decide"] + 10
@@ -80,7 +80,7 @@ def known(name: str, selector: object) -> KnownBudget:
 
 
 @pytest.mark.parametrize("form", ["matchLabels", "In", "Exists"])
-def test_selectors_that_share_a_label(work: Counter[str], form: str) -> None:
+def test_shared_label_does_not_defeat_the_index(work: Counter[str], form: str) -> None:
     """When 500 selectors begin with the same label, a lookup should still test only the PDBs that are likely to match."""
     budgets = KnownBudgets()
     for name in (f"app-{number}" for number in range(500)):
@@ -109,7 +109,7 @@ SELECTORS = st.none() | st.fixed_dictionaries(
 
 @settings(max_examples=60)
 @given(changes=st.lists(st.tuples(st.sampled_from("pqrs"), st.booleans(), SELECTORS), max_size=8), labels=LABELS)
-def test_any_selectors(changes: list[tuple[str, bool, object]], labels: dict[str, str]) -> None:
+def test_index_agrees_with_a_full_scan(changes: list[tuple[str, bool, object]], labels: dict[str, str]) -> None:
     """When PDBs are added, changed and removed, the index should find what testing every selector finds, and not leak."""
     budgets, current = KnownBudgets(), dict[str, KnownBudget]()
     for name, exists, selector in changes:

@@ -12,12 +12,12 @@ from informer.testing import faults, match
 
 from .observing import drainer_of, times_of
 from .simulation import EVICTION, NODES, Simulation
-from .test_commands import FORBIDDEN, failure
+from .test_commands import FORBIDDEN, failing_drain
 
 SEVERAL = faults.status_answer(500, "", "This pod has more than one PodDisruptionBudget")
 
 
-async def test_rejections_of_different_kinds(server: Simulation, api: Any) -> None:
+async def test_rejection_count_restarts_for_another_kind(server: Simulation, api: Any) -> None:
     """When a 403 follows two rejections of another kind, it should not count as the third 403 in a row."""
     server.pod(*server.nodes(1))
     server.faults.add(EVICTION, SEVERAL, times=2)
@@ -38,7 +38,7 @@ async def test_a_pause_applies_to_every_pod(server: Simulation, api: Any) -> Non
     assert len(times_of(server, EVICTION)) == 1
 
 
-async def test_a_pod_that_was_gone_already(server: Simulation, api: Any) -> None:
+async def test_missing_pod_is_not_reported_as_evicted(server: Simulation, api: Any) -> None:
     """When the response says that the pod no longer exists, the drain should not claim to have evicted it."""
     pod = server.pod(*server.nodes(1))
     server.faults.add(EVICTION, faults.Delay(2), times=None)
@@ -46,16 +46,18 @@ async def test_a_pod_that_was_gone_already(server: Simulation, api: Any) -> None
     assert (await drain(api, "n0")).nodes["n0"] == NodeProgress("n0", done=True)
 
 
-async def test_a_redirect(server: Simulation, api: Any) -> None:
+async def test_redirect_fails_the_drain_quickly(server: Simulation, api: Any) -> None:
     """When a login proxy redirects every request, the drain should fail within seconds instead of waiting."""
     server.nodes(1)
     server.faults.add(match("get", NODES), faults.Answer(300, "log in"), times=None)
-    assert "not cordoned: 300" in str(await failure(api, "n0"))
+    assert "not cordoned: 300" in str(await failing_drain(api, "n0"))
     assert server.elapsed == 3
 
 
 @pytest.mark.parametrize(("allowed", "times"), [(None, [1] * 5 + [2]), (6, [1, 2, 3, 4, 5, 6])])
-async def test_concurrent_evictions(server: Simulation, api: Any, allowed: int | None, times: list[int]) -> None:
+async def test_evictions_are_serialized_only_under_a_pdb(
+    server: Simulation, api: Any, allowed: int | None, times: list[int]
+) -> None:
     """When responses are slow, a node should send five evictions at a time, but only one at a time under a PDB."""
     if allowed:
         server.budget("web", allowed)
@@ -78,10 +80,12 @@ async def test_a_permanent_rejection_is_not_hammered(server: Simulation, api: An
 
 
 @pytest.mark.parametrize(("own_throttle", "times"), [(False, [0, 5, 10]), (True, [0, 8])])
-async def test_the_default_retry_interval(server: Simulation, api: Any, own_throttle: bool, times: list[int]) -> None:
+async def test_denied_pod_is_retried_every_five_seconds(
+    server: Simulation, api: Any, own_throttle: bool, times: list[int]
+) -> None:
     """When a webhook rejects a pod, it should be retried every five seconds, unless the caller brings a throttle."""
     server.pod(*server.nodes(1))
     server.evictions.deny("later")
     throttle = EvictionThrottle(8, clock=asyncio.get_running_loop().time) if own_throttle else None
-    await failure(api, "n0", timeout=12, throttle=throttle)
+    await failing_drain(api, "n0", timeout=12, throttle=throttle)
     assert times_of(server, EVICTION) == times

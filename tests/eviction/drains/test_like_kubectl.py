@@ -17,19 +17,19 @@ from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget
 
 from .simulation import EVICTION, GRACE, NODES, PODS, TOLERATES, Simulation
-from .test_commands import BROKEN, failure, logged
+from .test_commands import INTERNAL_ERROR, failing_drain, logged
 
 CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
-def test_the_table_of_moves() -> None:
+def test_transitions_cover_every_state_and_event() -> None:
     """When the table is followed, each state should be reached, and each but the last be left again."""
     assert set(MOVES) == set(Event)
     assert {follows for _, follows in MOVES.values()} == set(State)
     assert {state for ends, _ in MOVES.values() for state in ends} == set(State) - {State.GONE}
 
 
-def fewest_ready(server: Simulation, app: str) -> list[int]:
+def record_ready_counts(server: Simulation, app: str) -> list[int]:
     """Return a list that gets the number of an app's ready pods just after each eviction."""
     counts: list[int] = []
     admit = server.admit
@@ -47,7 +47,9 @@ def fewest_ready(server: Simulation, app: str) -> list[int]:
 
 @pytest.mark.parametrize("arrives_at", [0, 6], ids=["before the drain", "during it"])
 @pytest.mark.parametrize("app", ["web", "operator"])
-async def test_a_pod_that_came_after_the_cordon(server: Simulation, api: Any, arrives_at: int, app: str) -> None:
+async def test_tolerating_pod_that_replaces_nothing_must_leave(
+    server: Simulation, api: Any, arrives_at: int, app: str
+) -> None:
     """When a tolerating pod replaces none that the drain has evicted, it should have to go, also under a closed budget."""
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
@@ -55,12 +57,12 @@ async def test_a_pod_that_came_after_the_cordon(server: Simulation, api: Any, ar
     server.pod("n0", tolerations=TOLERATES, stops_after=9)
     server.later(2 + arrives_at, lambda: server.pod("n0", app, tolerations=TOLERATES))
     await asyncio.sleep(5)
-    node = (await failure(api, "n0")).result.nodes["n0"]
+    node = (await failing_drain(api, "n0")).result.nodes["n0"]
     assert (f"default/{app}-1" in node.blocked, node.left) == (True, ())
 
 
 @pytest.mark.parametrize("tolerations", [TOLERATES, [{"operator": "Exists"}]])
-async def test_a_pod_that_comes_back(server: Simulation, api: Any, tolerations: Any) -> None:
+async def test_only_the_tolerating_replacement_stays(server: Simulation, api: Any, tolerations: Any) -> None:
     """When an evicted pod's replacement tolerates the cordon, it should be left, but no second pod of its app."""
     server.pod(*server.nodes(1), comes_back=True, tolerations=tolerations)
     server.later(0.2, lambda: server.pod("n0", tolerations=tolerations))
@@ -73,7 +75,7 @@ async def test_a_pod_that_comes_back(server: Simulation, api: Any, tolerations: 
 
 
 @pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet"])
-async def test_steps_after_a_pod_has_come_back(server: Simulation, api: Any, owner: str) -> None:
+async def test_replacement_stays_until_the_node_is_uncordoned(server: Simulation, api: Any, owner: str) -> None:
     """When an operator goes on with a drained node, it should leave the replacement, until the node is used again."""
     server.pod(*server.nodes(1), owner=owner, comes_back=True, tolerations=TOLERATES)
     async with InformerFactory(api) as factory:
@@ -88,7 +90,7 @@ async def test_steps_after_a_pod_has_come_back(server: Simulation, api: Any, own
 
 
 @pytest.mark.parametrize("parallel", [None, 1])
-async def test_pods_that_land_on_a_finished_node(server: Simulation, api: Any, parallel: int | None) -> None:
+async def test_finished_node_is_checked_for_new_pods(server: Simulation, api: Any, parallel: int | None) -> None:
     """When pods land on a node that was done early, the result should name the replacement, and the other be evicted."""
     nodes = server.nodes(2)
     server.pod("n0", "db")
@@ -104,7 +106,7 @@ async def test_pods_that_land_on_a_finished_node(server: Simulation, api: Any, p
     )
 
 
-async def test_a_finished_node_that_is_used_again(server: Simulation, api: Any) -> None:
+async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: Any) -> None:
     """When the caller uncordons a node as soon as it is done, the end of the drain should leave it alone."""
     server.pod(server.nodes(2)[1], stops_after=9)
     server.later(3, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
@@ -117,7 +119,7 @@ async def test_a_finished_node_that_is_used_again(server: Simulation, api: Any) 
 
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
-async def test_a_budget_that_goes_with_a_critical_pod(server: Simulation, api: Any, may_read_budgets: bool) -> None:
+async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
     """When a closed budget is deleted once a critical pod has gone, the drain should finish, after the ordinary pods."""
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
@@ -138,7 +140,9 @@ async def test_a_budget_that_goes_with_a_critical_pod(server: Simulation, api: A
     ("options", "asked_at"),
     [({"timeout": 100}, 50), ({"timeout": None}, 600), ({"timeout": 100, "critical_last": False}, 0)],
 )
-async def test_a_critical_pod_beside_a_slow_budget(server: Simulation, api: Any, options: Any, asked_at: int) -> None:
+async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
+    server: Simulation, api: Any, options: Any, asked_at: int
+) -> None:
     """When another pod waits for a budget that could open, a critical pod should wait, but not for ever."""
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
@@ -154,7 +158,7 @@ async def test_last_is_strict(server: Simulation, api: Any) -> None:
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     storage, dns = server.pod("n0", "storage", **CRITICAL), server.pod("n0", "dns", **CRITICAL)
-    await failure(api, "n0", last="app=storage")
+    await failing_drain(api, "n0", last="app=storage")
     assert (storage in server.on("n0"), dns in server.on("n0")) == (True, False)
 
 
@@ -170,7 +174,7 @@ async def test_one_replica_stays_ready(
     server: Simulation, api: Any, nodes: int, owner: str, ready_after: int, seconds: int
 ) -> None:
     """When all replicas of an app without a budget are on drained nodes, the last should wait until a replacement is ready."""
-    names, ready = server.nodes(nodes), fewest_ready(server, "web")
+    names, ready = server.nodes(nodes), record_ready_counts(server, "web")
     for name in names:
         server.pod(name, owner=owner, stops_after=10, moves_to=("spare", ready_after))
     await drain(api, names)
@@ -190,7 +194,7 @@ async def test_one_replica_stays_ready(
     ],
     ids=["none", "no place", "never ready", "half the timeout", "time for the grace period", "turned off"],
 )
-async def test_a_replacement_that_does_not_come(
+async def test_last_replica_is_evicted_without_a_replacement(
     server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
 ) -> None:
     """When no replacement gets ready, the last replica should go all the same, and in time."""
@@ -219,7 +223,7 @@ async def test_a_replacement_that_does_not_come(
         "a pod after it",
     ],
 )
-async def test_a_tight_timeout(
+async def test_tight_timeout_reserves_the_grace_period(
     server: Simulation, api: Any, moves_to: Any, *, grace: int, stops_after: int, options: Any, asked_at: int
 ) -> None:
     """When the timeout is tight, the last replica should go while there is time to outlast its grace period."""
@@ -235,7 +239,7 @@ async def test_a_tight_timeout(
     ("grace", "stops_after", "limit", "asked_at"),
     [(30, 36, 60, 10), (30, 45, 90, 40), (30, 38, 80, 30), (1, 5, 8, 1.5)],
 )
-async def test_pods_that_outlast_their_grace_period(
+async def test_slow_termination_still_meets_the_timeout(
     server: Simulation,
     api: Any,
     *,
@@ -265,11 +269,11 @@ async def test_the_other_replica_shows_how_long_pods_need(
 
 
 @pytest.mark.parametrize(("limit", "has_critical_pods"), [(60, False), (90, True), (120, True)])
-async def test_a_quick_replacement_under_a_short_timeout(
+async def test_quick_replacement_keeps_one_pod_ready(
     server: Simulation, api: Any, limit: int, has_critical_pods: bool
 ) -> None:
     """When the timeout is short but the replacement is ready within seconds, the app should keep a ready pod."""
-    nodes, ready = server.nodes(2), fewest_ready(server, "web")
+    nodes, ready = server.nodes(2), record_ready_counts(server, "web")
     for name in nodes:
         server.pod(name, stops_after=10, moves_to=("spare", 3))
         if has_critical_pods:
@@ -278,7 +282,7 @@ async def test_a_quick_replacement_under_a_short_timeout(
     assert min(ready) == 1
 
 
-async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
+async def test_no_wait_if_replicas_run_elsewhere_or_share_a_node(server: Simulation, api: Any) -> None:
     """When an app has a ready pod on another node, or all on one, none should wait."""
     for node, app in (("n0", "web"), ("n1", "web"), ("n2", "web"), ("n0", "db"), ("n0", "db")):
         server.pod(node, app)
@@ -286,30 +290,30 @@ async def test_replicas_that_need_no_wait(server: Simulation, api: Any) -> None:
     assert server.elapsed == 0.5
 
 
-async def test_a_deployment_in_a_rollout(server: Simulation, api: Any) -> None:
+async def test_deployment_revisions_count_as_one_workload(server: Simulation, api: Any) -> None:
     """When the two replicas belong to two revisions of a Deployment, one should wait, and say why."""
-    heard: list[NodeProgress] = []
+    reports: list[NodeProgress] = []
     for node in server.nodes(2):
         owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": f"web-{node}", "uid": node, "controller": True}
         server.edit(server.pod(node), labels={"app": "web", "pod-template-hash": node}, ownerReferences=[owner])
-    await drain(api, ["n0", "n1"], on_progress=heard.append)
-    assert any("(the last ready pod of Deployment web: waits for a replacement" in one.message for one in heard)
+    await drain(api, ["n0", "n1"], on_progress=reports.append)
+    assert any("(the last ready pod of Deployment web: waits for a replacement" in one.message for one in reports)
 
 
-async def test_a_replica_that_never_stops(server: Simulation, api: Any) -> None:
+async def test_stuck_replica_does_not_block_another_node(server: Simulation, api: Any) -> None:
     """When a replica outlasts its grace period, that should not hold up the node of the other."""
     server.nodes(2)
     server.pod("n0", stops_after=None)
     server.pod("n1")
-    assert (await failure(api, ["n0", "n1"], timeout=20)).result.nodes["n1"].done
+    assert (await failing_drain(api, ["n0", "n1"], timeout=20)).result.nodes["n1"].done
 
 
-async def test_parallel(server: Simulation, api: Any) -> None:
+async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, api: Any) -> None:
     """When only two nodes may be drained at a time, all should be cordoned first, and the others say that they wait."""
     nodes = server.nodes(7)
     for node in nodes:
         server.pod(node, node, stops_after=10)
-    result = (await failure(api, nodes, parallel=2, timeout=25)).result
+    result = (await failing_drain(api, nodes, parallel=2, timeout=25)).result
     assert [(at, node) for at, node, _ in server.evicted] == list(zip([0, 0, 10, 10, 20, 20], nodes, strict=False))
     assert (str(result.nodes["n6"]), server.cordoned("n6")) == ("n6: time is up; cordoned, waits for its turn", True)
 
@@ -319,7 +323,9 @@ async def test_parallel(server: Simulation, api: Any) -> None:
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 @pytest.mark.parametrize("seconds", [0.5, 4.5])
-async def test_two_budgets_for_a_moment(server: Simulation, api: Any, seconds: float, may_read_budgets: bool) -> None:
+async def test_brief_pdb_overlap_is_retried_quickly(
+    server: Simulation, api: Any, seconds: float, may_read_budgets: bool
+) -> None:
     """When a pod has two budgets while they are swapped, it should go within a second of the end of that."""
     server.pod(*server.nodes(1))
     server.budget("web", 1)
@@ -331,7 +337,7 @@ async def test_two_budgets_for_a_moment(server: Simulation, api: Any, seconds: f
     assert server.evicted[0][0] == seconds + 0.5
 
 
-async def test_a_closed_budget_after_two(server: Simulation, api: Any) -> None:
+async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, api: Any) -> None:
     """When a `Drainer` may not read budgets, and one of a pod's two stays closed, it should ask again after 30 s."""
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
@@ -346,7 +352,7 @@ async def test_a_closed_budget_after_two(server: Simulation, api: Any) -> None:
     assert [at for at, _ in server.asked] == [0, 1, 31]
 
 
-async def test_a_budget_that_vanishes_in_the_server(server: Simulation, api: Any) -> None:
+async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
     """When the 404 is about the budget, the pod should be asked again, and not be taken for gone."""
     server.pod(*server.nodes(1))
     status = {
@@ -360,7 +366,9 @@ async def test_a_budget_that_vanishes_in_the_server(server: Simulation, api: Any
 
 
 @pytest.mark.parametrize(("obstacle", "seconds"), [("budget", 15.5), ("webhook", 10.5)])
-async def test_with_the_rights_of_kubectl(server: Simulation, api: Any, obstacle: str, seconds: float) -> None:
+async def test_forbidden_pdbs_mean_retries_every_five_seconds(
+    server: Simulation, api: Any, obstacle: str, seconds: float
+) -> None:
     """When no watch tells when a pod may go, it should be asked every five seconds."""
     for node in server.nodes(1) * 4:
         server.pod(node)
@@ -387,7 +395,7 @@ async def test_with_the_rights_of_kubectl(server: Simulation, api: Any, obstacle
         ("opens", {"strict": True, "timeout": 60}, False, 10),
     ],
 )
-async def test_a_dry_run_as_a_gate(
+async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
     """When a budget is closed, a dry run should fail unless it is known to be able to open; a strict one unless it does."""
@@ -404,20 +412,22 @@ async def test_a_dry_run_as_a_gate(
 
 
 @pytest.mark.parametrize(("grace_period", "asked"), [(30, 1), (3600, 0), (None, 0)])
-async def test_a_pod_that_is_terminating_already(
+async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
     server: Simulation, api: Any, grace_period: int | None, asked: int
 ) -> None:
     """When a terminating pod has a longer grace period than the drain, it should be evicted, and a timeout explained."""
     pod = server.pod(*server.nodes(1), owner="", grace=3600, stops_after=None)
     server.delete(PODS, pod)
-    error = str(await failure(api, "n0", grace_period=grace_period, timeout=40))
+    error = str(await failing_drain(api, "n0", grace_period=grace_period, timeout=40))
     stored = server.get(PODS, pod)["metadata"]["deletionGracePeriodSeconds"]
     assert (len(server.asked), stored) == (asked, grace_period or 3600)
     assert f"1 pod not gone yet: default/{pod} (terminating" in error
     assert ("a grace period of 3600 s, which the kubelet does not shorten" in error) is bool(asked)
 
 
-async def test_disable_eviction(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_disable_eviction_deletes_pods_despite_pdbs(
+    server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     """When eviction is disabled, it should delete past a closed budget, by uid, and say so; a dry run should delete nothing."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
@@ -431,7 +441,7 @@ async def test_disable_eviction(server: Simulation, api: Any, caplog: pytest.Log
     assert ["budgets are bypassed" in line for line in logged(caplog)] == [True, True]
 
 
-async def test_skip_wait_for_delete_timeout(server: Simulation, api: Any) -> None:
+async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) -> None:
     """When a pod outlasts its grace period by the given time, it should be named, and neither it nor its volume waited for."""
     pod = server.pod(*server.nodes(1), stops_after=None, detaches_after=1)
     for _ in range(2):
@@ -440,7 +450,7 @@ async def test_skip_wait_for_delete_timeout(server: Simulation, api: Any) -> Non
 
 
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), EVICTION, match("list", PODS)])
-async def test_request_timeout(server: Simulation, api: Any, which: Any) -> None:
+async def test_timed_out_requests_are_retried(server: Simulation, api: Any, which: Any) -> None:
     """When two requests get no answer within the limit, they should be repeated."""
     server.pod(*server.nodes(1))
     server.faults.add(which, faults.NoAnswer(), times=2)
@@ -465,14 +475,16 @@ async def test_request_timeout(server: Simulation, api: Any, which: Any) -> None
         ({"stops_after": None}, {}, "not safe to switch off; 1 pod unconfirmed"),
     ],
 )
-async def test_strict(server: Simulation, api: Any, pod: Any, options: Any, text: str) -> None:
+async def test_strict_drain_fails_if_anything_remains(
+    server: Simulation, api: Any, pod: Any, options: Any, text: str
+) -> None:
     """When a pod or a volume may still be on the node, a strict drain should fail."""
     server.pod(*server.nodes(1), **pod)
     server.report("n0", "Unknown" if "unconfirmed" in text else "True")
-    assert f"n0: {text}" in str(await failure(api, "n0", strict=True, **options))
+    assert f"n0: {text}" in str(await failing_drain(api, "n0", strict=True, **options))
 
 
-async def test_strict_with_nothing_left(server: Simulation, api: Any) -> None:
+async def test_strict_drain_succeeds_if_nothing_remains(server: Simulation, api: Any) -> None:
     """When a tolerating pod does not come back, and the only volume belongs to a DaemonSet, a strict drain should succeed."""
     server.pod(*server.nodes(1), tolerations=TOLERATES)
     server.pod("n0", "agent", owner="DaemonSet", detaches_after=1)
@@ -480,7 +492,7 @@ async def test_strict_with_nothing_left(server: Simulation, api: Any) -> None:
 
 
 @pytest.mark.parametrize("restart_at", [0, 2])
-async def test_a_claim_without_an_attachment(server: Simulation, api: Any, restart_at: int) -> None:
+async def test_unattached_claim_does_not_hide_a_detaching_volume(server: Simulation, api: Any, restart_at: int) -> None:
     """When claims may not be read and a DaemonSet has one for NFS, the disk of an evicted pod should be waited for."""
     server.pod(*server.nodes(1), "db", detaches_after=5)
     server.pod("n0", "agent", owner="DaemonSet", volumes=[{"persistentVolumeClaim": {"claimName": "nfs"}}])
@@ -493,7 +505,7 @@ async def test_a_claim_without_an_attachment(server: Simulation, api: Any, resta
 @pytest.mark.parametrize(
     "deleted_at", [1, 11, 14], ids=["before its turn", "while its pod ends", "while its volume detaches"]
 )
-async def test_a_node_that_is_deleted(server: Simulation, api: Any, deleted_at: int) -> None:
+async def test_deleted_node_is_done_once_its_pods_are_gone(server: Simulation, api: Any, deleted_at: int) -> None:
     """When a node is deleted during its drain, it should be done once its pods are gone."""
     server.nodes(2)
     server.pod("n0", "db", stops_after=10)
@@ -503,22 +515,22 @@ async def test_a_node_that_is_deleted(server: Simulation, api: Any, deleted_at: 
     assert (server.on("n1"), server.elapsed) == ([], max(12, deleted_at))
 
 
-async def test_cancelled_in_the_first_step(server: Simulation, api: Any) -> None:
+async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, api: Any) -> None:
     """When a drain is cancelled before a node's first report, a last one should tell which pods were asked."""
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(match("create", name=second), faults.NoAnswer())
-    heard: list[NodeProgress] = []
+    reports: list[NodeProgress] = []
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(drain(api, "n0", on_progress=heard.append), 2)
-    assert [(one.evicted, one.blocked) for one in heard] == [
+        await asyncio.wait_for(drain(api, "n0", on_progress=reports.append), 2)
+    assert [(one.evicted, one.blocked) for one in reports] == [
         ((f"default/{first}",), {f"default/{second}": "asked, and may be on its way out"})
     ]
 
 
-async def test_replicas_that_cannot_be_listed(server: Simulation, api: Any) -> None:
+async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
     """When the look for a replacement fails, the last replica should wait as for one that is starting."""
     for name in server.nodes(2):
         server.pod(name)
-    server.faults.add(lambda request: "labelSelector" in request.query, BROKEN, times=None)
+    server.faults.add(lambda request: "labelSelector" in request.query, INTERNAL_ERROR, times=None)
     await drain(api, ["n0", "n1"], timeout=100)
     assert [at for at, _ in server.asked] == [0, pytest.approx(50)]

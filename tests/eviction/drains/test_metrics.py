@@ -15,7 +15,7 @@ from .observing import drainer_of
 from .simulation import EVICTION, Simulation
 
 
-async def test_what_is_counted(server: Simulation, api: Any) -> None:
+async def test_metrics_count_missing_pods_and_overloads(server: Simulation, api: Any) -> None:
     """When a pod is gone before a slow response, and then the server is overloaded, the metrics should say so."""
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))
@@ -33,7 +33,7 @@ async def test_what_is_counted(server: Simulation, api: Any) -> None:
     assert registry.get_sample_value("eviction_throttled_total", {"reason": "overload"}) == 1
 
 
-async def test_the_resume_latency(server: Simulation, api: Any) -> None:
+async def test_resume_latency_is_recorded(server: Simulation, api: Any) -> None:
     """When an operator steps one second after a PDB has begun to allow the eviction, that latency should be recorded."""
     registry = CollectorRegistry()
     metrics = EvictionMetrics(registry, throttle=EvictionThrottle(clock=asyncio.get_running_loop().time))

@@ -28,21 +28,23 @@ from informer.testing import faults, match
 from informer.testing.eviction import BUDGETS, budget
 
 from .simulation import DELETED_AFTER, EVICTION, MIGRATED_AFTER, NODES, PODS, Simulation
-from .test_commands import BROKEN, NEVER, failure, logged
+from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain, logged
 
 # ---------------------------------------------------------------- webhooks that act
 
 
 @pytest.mark.parametrize("selector", ["", "app=web"])
 @pytest.mark.parametrize("webhook", ["takes over", "takes over and denies"])
-async def test_a_webhook_takes_over(server: Simulation, api: Any, webhook: str, selector: str) -> None:
+async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
+    server: Simulation, api: Any, webhook: str, selector: str
+) -> None:
     """When a webhook strips a pod of labels and owner and deletes it later, it should be asked once and waited for."""
     server.pod(*server.nodes(1), webhook=webhook)
     await drain(api, "n0", pod_selector=selector, timeout=100, retry_interval=30)
     assert (server.elapsed, server.on("n0"), len(server.asked)) == (DELETED_AFTER + 0.5, [], 1)
 
 
-async def test_a_webhook_swallows_an_eviction(server: Simulation, api: Any) -> None:
+async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> None:
     """When an accepted eviction has no effect, it should be repeated after an interval, and leave its headroom to others."""
     server.budget("web", 1)
     first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
@@ -50,36 +52,36 @@ async def test_a_webhook_swallows_an_eviction(server: Simulation, api: Any) -> N
     assert server.asked == [(0, first), (2, second), (30, first)]
 
 
-async def test_a_person_orphans_a_blocked_pod(server: Simulation, api: Any) -> None:
+async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
     """When a pod that its budget has refused loses labels and owner, it should need `force` like any such pod."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(5, lambda: server.edit(pod, labels={}, ownerReferences=[]))
-    assert "without a controller" in str(await failure(api, "n0", pod_selector="app"))
+    assert "without a controller" in str(await failing_drain(api, "n0", pod_selector="app"))
     assert server.evicted == []
 
 
-async def test_a_person_relabels_a_blocked_pod(server: Simulation, api: Any) -> None:
+async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
     """When a refused pod loses its labels, and its controller lets go of it a moment later, it should need `force` too."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(0.2, lambda: server.edit(pod, labels={}))
     server.later(0.4, lambda: server.edit(pod, ownerReferences=[]))
-    assert "without a controller" in str(await failure(api, "n0"))
+    assert "without a controller" in str(await failing_drain(api, "n0"))
     assert server.evicted == []
 
 
-async def test_a_pod_is_orphaned_behind_slow_requests(server: Simulation, api: Any) -> None:
+async def test_queued_eviction_of_an_orphaned_pod_is_dropped(server: Simulation, api: Any) -> None:
     """When a pod loses its controller while its eviction waits for another's answer, that should not be sent."""
     server.budget("web", 2)
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(EVICTION, faults.Delay(2))
     server.later(1, lambda: server.edit(second, ownerReferences=[]))
-    assert "without a controller" in str(await failure(api, "n0"))
+    assert "without a controller" in str(await failing_drain(api, "n0"))
     assert [name for _, name in server.asked] == [first]
 
 
-async def by_hand(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
+async def drain_with_evict_node(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
     """Drain with `evict_node` and a `BudgetIndex`. Only the index and the end of a wait start a pass."""
     woken, throttle = asyncio.Event(), EvictionThrottle(clock=asyncio.get_running_loop().time)
 
@@ -101,14 +103,16 @@ async def by_hand(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: 
                 await asyncio.wait_for(woken.wait(), min((one for one in delays if one is not None), default=None))
 
 
-async def whole(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
+async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None:  # noqa: ASYNC109
     await asyncio.wait_for(drain(api, nodes), timeout)
 
 
-@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("webhook", ["migrates", "migrates and denies"])
 @pytest.mark.parametrize("apps", ["abc", "aaa"])
-async def test_the_request_is_a_signal(server: Simulation, api: Any, way: Any, webhook: str, apps: str) -> None:
+async def test_migrating_pod_is_tried_once_and_again_when_finished(
+    server: Simulation, api: Any, way: Any, webhook: str, apps: str
+) -> None:
     """When a refused eviction starts a migration, each pod should be asked once at once, and again when it has finished."""
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
@@ -118,9 +122,9 @@ async def test_the_request_is_a_signal(server: Simulation, api: Any, way: Any, w
     assert [at for at, _ in server.asked] == [0] * 3 + [MIGRATED_AFTER] * 3
 
 
-@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
-async def test_a_status_that_keeps_changing(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
+async def test_status_updates_do_not_postpone_probes(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
     """When a closed budget's status changes every 20 s, one pod should be asked in each interval, each in its turn."""
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -134,9 +138,11 @@ async def test_a_status_that_keeps_changing(server: Simulation, api: Any, way: A
     assert [at for at, _ in server.asked] == pytest.approx([30, 60, 90, 120, 150, 180], abs=3)
 
 
-@pytest.mark.parametrize("way", [whole, by_hand])
+@pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize(("options", "asked"), [({}, 0), ({"expected": 2}, 2)])
-async def test_the_closed_budget_of_the_fake(server: Simulation, api: Any, way: Any, options: Any, asked: int) -> None:
+async def test_fake_blocking_pdb_is_not_stuck_by_default(
+    server: Simulation, api: Any, way: Any, options: Any, asked: int
+) -> None:
     """When a test makes a closed budget, it should be one that can open, unless it expects no more pods than are healthy."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
@@ -146,7 +152,7 @@ async def test_the_closed_budget_of_the_fake(server: Simulation, api: Any, way: 
     assert server.refused == asked
 
 
-async def test_a_status_that_the_server_does_not_accept(server: Simulation, api: Any) -> None:
+async def test_unobserved_pdb_causes_no_hot_loop(server: Simulation, api: Any) -> None:
     """When a dead watch shows headroom that the server calls unobserved, the pods should not be asked every second."""
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
@@ -157,39 +163,39 @@ async def test_a_status_that_the_server_does_not_accept(server: Simulation, api:
     }
     status = {"kind": "Status", "code": 429, "details": {"causes": [cause]}}
     server.faults.add(EVICTION, faults.Answer(429, json.dumps(status)), times=None)
-    assert "still being processed" in str(await failure(api, "n0", timeout=95))
+    assert "still being processed" in str(await failing_drain(api, "n0", timeout=95))
     assert server.refused <= 10
 
 
 # ---------------------------------------------------------------- turns
 
-STUMBLES = {
-    "an eviction fails": (EVICTION, BROKEN, 1),
-    "all evictions fail for a while": (EVICTION, BROKEN, None),
+TRANSIENT_FAULTS = {
+    "an eviction fails": (EVICTION, INTERNAL_ERROR, 1),
+    "all evictions fail for a while": (EVICTION, INTERNAL_ERROR, None),
     "an overload": (EVICTION, faults.Answer(429, "later", headers={"Retry-After": "9"}), 1),
     "its pods come late": (match("get", NODES, name="n1"), faults.Delay(2), None),
-    "the budgets cannot be listed": (match("list", BUDGETS), BROKEN, 1),
+    "the budgets cannot be listed": (match("list", BUDGETS), INTERNAL_ERROR, 1),
 }
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("stumble", STUMBLES)
-async def test_a_passing_error_costs_no_turn(server: Simulation, api: Any, stumble: str) -> None:
+@pytest.mark.parametrize("stumble", TRANSIENT_FAULTS)
+async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any, stumble: str) -> None:
     """When no replacement comes and the first node of the argument stumbles, it should still get all three budgets."""
     nodes = server.nodes(2)
     for app in "abc":
         server.budget(app, 1, replaced_after=None)
         for node in nodes:
             server.pod(node, app)
-    which, fault, times = STUMBLES[stumble]
+    which, fault, times = TRANSIENT_FAULTS[stumble]
     server.faults.add(which, fault, times=times)
     server.later(12, server.faults.clear)
-    result = (await failure(api, ["n1", "n0"])).result
+    result = (await failing_drain(api, ["n1", "n0"])).result
     assert (result.nodes["n1"].done, len(server.on("n0"))) == (True, 3)
 
 
 @pytest.mark.parametrize("delay", [0, 1])
-async def test_what_a_pod_waits_for(server: Simulation, api: Any, delay: int) -> None:
+async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: Any, delay: int) -> None:
     """When pods wait for a person, for a replacement and for their turn, each should say which."""
     nodes = server.nodes(2)
     server.budget("db", 0)
@@ -197,9 +203,9 @@ async def test_what_a_pod_waits_for(server: Simulation, api: Any, delay: int) ->
     for node, app in (("n0", "db"), ("n0", "web"), ("n0", "web"), ("n1", "web")):
         server.pod(node, app)
     server.faults.add(match("get", NODES, name="n0"), faults.Delay(delay), times=2)  # n1 is then read first
-    result = (await failure(api, nodes, timeout=10)).result
+    result = (await failing_drain(api, nodes, timeout=10)).result
     assert {**result.nodes["n0"].blocked, **result.nodes["n1"].blocked} == {
-        "default/db-0": f"disruption budget db allows no disruption {NEVER}",
+        "default/db-0": f"disruption budget db allows no disruption {STUCK_PDB_ADVICE}",
         "default/web-2": "disruption budget web allows no disruption until another of its pods is ready",
         "default/web-3": "disruption budget web allows no disruption on this node yet: waits for its turn",
     }
@@ -216,28 +222,28 @@ async def test_what_a_pod_waits_for(server: Simulation, api: Any, delay: int) ->
         ({}, {"last": "app=storage"}),
     ],
 )
-async def test_pods_that_go_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
+async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
     """When a pod is critical or named as last, it should be asked only when the others are gone, and say so meanwhile."""
     storage, client = server.pod(*server.nodes(1), "storage", **spec), server.pod("n0", stops_after=9)
-    heard: list[NodeProgress] = []
-    await drain(api, "n0", on_progress=heard.append, **options)
+    reports: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=reports.append, **options)
     assert server.asked == [(0, client), (9, storage)]
-    assert heard[0].blocked[f"default/{storage}"] == "goes last, when the other pods are gone"
+    assert reports[0].blocked[f"default/{storage}"] == "goes last, when the other pods are gone"
 
 
-async def test_a_last_pod_beside_an_unreadable_one(server: Simulation, api: Any) -> None:
+async def test_invalid_pod_keeps_the_last_pod_running(server: Simulation, api: Any) -> None:
     """When a pod that may be its client cannot be read, the last pod should stay, and the drain fail at once."""
     server.pod(*server.nodes(1), "storage")
     server.store(server.get(PODS, server.pod("n0")), lambda raw: raw.replace(b'"Running"', b"7"))
-    assert "cannot be read" in str(await failure(api, "n0", last="app=storage"))
+    assert "cannot be read" in str(await failing_drain(api, "n0", last="app=storage"))
     assert (server.elapsed, server.asked) == (0, [])
 
 
-async def test_daemon_sets_that_are_not_ignored(server: Simulation, api: Any) -> None:
+async def test_daemonset_pod_fails_the_drain_unless_ignored(server: Simulation, api: Any) -> None:
     """When DaemonSets are not to be ignored, their pod should fail the drain before any eviction, as in kubectl."""
     server.pod(*server.nodes(1))
     server.pod("n0", "agent", owner="DaemonSet", tolerations=[{"operator": "Exists"}])
-    assert "agent-1 (of a DaemonSet" in str(await failure(api, "n0", ignore_daemonsets=False))
+    assert "agent-1 (of a DaemonSet" in str(await failing_drain(api, "n0", ignore_daemonsets=False))
     assert server.asked == []
 
 
@@ -253,23 +259,23 @@ def stateful(server: Simulation) -> str:
 
 
 @pytest.mark.parametrize("restart_at", [0, 2])
-async def test_a_volume(
+async def test_drain_waits_only_for_volumes_of_evicted_pods(
     server: Simulation, api: Any, stateful: str, restart_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When an evicted pod's volume is being detached, it should be waited for, also by a new call; that of a DaemonSet not."""
     with suppress(TimeoutError):
         await asyncio.wait_for(drain(api, stateful), restart_at)
-    heard: list[NodeProgress] = []
-    result = await drain(api, stateful, on_progress=heard.append)
+    reports: list[NodeProgress] = []
+    result = await drain(api, stateful, on_progress=reports.append)
     assert (str(result), list(server.attached), logged(caplog)) == ("n0: drained", ["agent-1"], [])
     assert server.elapsed < 7
-    assert (heard[-2].detaching, heard[-2].message) == (True, "n0: 1 volume not detached yet: db-0")
+    assert (reports[-2].detaching, reports[-2].message) == (True, "n0: 1 volume not detached yet: db-0")
 
 
 @pytest.mark.parametrize(
     ("options", "seconds"), [({}, 120.5), ({"volume_timeout": 9}, 9.5), ({"timeout": 7, "volume_timeout": None}, 7)]
 )
-async def test_a_volume_that_stays(
+async def test_volume_timeout_succeeds_with_a_warning(
     server: Simulation, api: Any, options: Any, seconds: float, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When time is up for a volume, the drain should succeed, and the result and a warning name it."""
@@ -288,7 +294,7 @@ async def test_no_wait_for_volumes(server: Simulation, api: Any, stateful: str, 
 
 
 @pytest.mark.parametrize("resource", [CLAIMS, VOLUMES])
-async def test_no_right_to_tell_volumes(
+async def test_forbidden_claims_fall_back_to_counting_volumes(
     server: Simulation, api: Any, stateful: str, resource: Resource, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When the volumes of staying pods may not be read, it should wait until no more than those are left, and name them."""
@@ -301,7 +307,7 @@ async def test_no_right_to_tell_volumes(
     assert warning.endswith("1 volume still attached: agent-1")
 
 
-async def test_no_right_to_list_attachments(
+async def test_forbidden_attachments_fall_back_to_node_status(
     server: Simulation, api: Any, stateful: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When attachments may not be listed, it should go by the node's status, and warn once, and only if there were volumes."""
@@ -314,15 +320,15 @@ async def test_no_right_to_list_attachments(
     assert ["right to list volumeattachments" in line for line in logged(caplog)] == [True]
 
 
-@pytest.mark.parametrize("fault", [BROKEN, faults.NoAnswer()], ids=["error", "silence"])
-async def test_attachments_that_cannot_be_listed(server: Simulation, api: Any, stateful: str, fault: Any) -> None:
+@pytest.mark.parametrize("fault", [INTERNAL_ERROR, faults.NoAnswer()], ids=["error", "silence"])
+async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, stateful: str, fault: Any) -> None:
     """When the list of attachments fails, that should not count as detached, and the result say so when time is up."""
     server.faults.add(match("list", ATTACHMENTS), fault, times=None)
     assert "n0: drained; volumes not checked" in str(await drain(api, stateful, timeout=20))
     assert server.elapsed == pytest.approx(20)
 
 
-async def test_attachments_that_hang(server: Simulation, api: Any) -> None:
+async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
     """When many nodes get no answer about volumes, another node's evictions should go on, and `volume_timeout` hold."""
     *_, busy = nodes = server.nodes(25)
     server.budget("web", 1)
@@ -333,7 +339,7 @@ async def test_attachments_that_hang(server: Simulation, api: Any) -> None:
     assert ([at for at, _ in server.asked], server.elapsed) == ([0, 2], 12.5)
 
 
-async def test_volumes_of_many_nodes(server: Simulation, api: Any) -> None:
+async def test_attachments_are_listed_once_for_all_nodes(server: Simulation, api: Any) -> None:
     """When many nodes wait for volumes, the attachments of the cluster should be listed once."""
     nodes = server.nodes(8)
     for number, node in enumerate(nodes):
@@ -342,7 +348,7 @@ async def test_volumes_of_many_nodes(server: Simulation, api: Any) -> None:
     assert (server.attached, sum("fieldSelector" not in one.query for one in server.lists(ATTACHMENTS))) == ({}, 1)
 
 
-async def test_a_volume_timeout_for_one_node(server: Simulation, api: Any) -> None:
+async def test_step_volume_timeout_outlasts_the_deadline(server: Simulation, api: Any) -> None:
     """When a step has its own volume timeout, that should outlast the deadline, and the node stay done afterwards."""
     server.pod(*server.nodes(1), detaches_after=900)
     loop = asyncio.get_running_loop()
@@ -355,10 +361,10 @@ async def test_a_volume_timeout_for_one_node(server: Simulation, api: Any) -> No
 
 
 @pytest.mark.parametrize("uncordoned_at", [0.7, 4.5], ids=["before the errors", "between them"])
-async def test_uncordoned_while_a_volume_detaches(server: Simulation, api: Any, uncordoned_at: float) -> None:
+async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: Any, uncordoned_at: float) -> None:
     """When an empty node is uncordoned and cannot be read, it should not be called drained, nor ask for steps without pause."""
     server.pod(*server.nodes(1), detaches_after=900)
-    server.later(0.6, lambda: server.faults.add(match("get", NODES), BROKEN, times=None))
+    server.later(0.6, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=None))
     server.later(uncordoned_at, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
     async with InformerFactory(api) as factory:
         drainer, steps = Drainer(factory, wake=lambda _: None, volume_timeout=10), []
@@ -378,14 +384,16 @@ async def test_uncordoned_while_a_volume_detaches(server: Simulation, api: Any, 
 @pytest.mark.parametrize(
     ("trouble", "keys"), [("errors", 2), ("several budgets", 2), ("unknown budgets", 2), ("a webhook", 6)]
 )
-async def test_blocked_keys(server: Simulation, api: Any, trouble: str, keys: int) -> None:
+async def test_gauge_counts_nodes_and_webhook_denied_pods(
+    server: Simulation, api: Any, trouble: str, keys: int
+) -> None:
     """When three pods on each of two nodes are refused, the gauge should count nodes, and pods only behind a webhook."""
     for node in server.nodes(2):
         for app in "abc":
             server.pod(node, app)
     match trouble:
         case "errors":
-            server.faults.add(EVICTION, BROKEN, times=None)
+            server.faults.add(EVICTION, INTERNAL_ERROR, times=None)
         case "several budgets":
             for name in "xy":
                 server.create(BUDGETS, budget(name, {}, allowed=1))
@@ -410,7 +418,7 @@ async def test_blocked_keys(server: Simulation, api: Any, trouble: str, keys: in
 
 
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), match("list", PODS), EVICTION])
-async def test_on_unauthorized(server: Simulation, api: Any, which: Any) -> None:
+async def test_every_request_renews_expired_credentials(server: Simulation, api: Any, which: Any) -> None:
     """When any request of a `Drainer` meets expired credentials, the factory's `on_unauthorized` should renew them."""
     server.pod(*server.nodes(1))
     expired = server.faults.add(which, faults.status_answer(401, "Unauthorized", "expired"), times=None)
@@ -429,7 +437,7 @@ async def test_on_unauthorized(server: Simulation, api: Any, which: Any) -> None
 
 
 @pytest.mark.every_host
-async def test_on_every_loop(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_drain_works_on_every_event_loop(server: Simulation, api: Any, caplog: pytest.LogCaptureFixture) -> None:
     """When the loop is uvloop or starts tasks eagerly, a drain should keep its order, and end by an error or a deadline too."""
     nodes = server.nodes(3)
     server.budget("web", 1, replaced_after=0.02)
@@ -438,7 +446,7 @@ async def test_on_every_loop(server: Simulation, api: Any, caplog: pytest.LogCap
     server.pod("n2", "stuck", stops_after=None)
     await drain(api, ["n1", "n0"])
     assert ([node for _, node, _ in server.evicted], logged(caplog)) == (["n1", "n1", "n0", "n0"], [])
-    assert "time is up" in str(await failure(api, "n2", timeout=0.1))
+    assert "time is up" in str(await failing_drain(api, "n2", timeout=0.1))
     with pytest.raises(ZeroDivisionError):
         await drain(api, nodes, on_progress=lambda _: 1 / 0)
     assert len(server.requests) < 100

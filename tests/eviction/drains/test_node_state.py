@@ -37,7 +37,7 @@ def pod_at(version: str) -> Pod:
     ("listed", "event", "is_applied"),
     [("10", "9", False), ("10", "10", False), ("10", "11", True), ("10", "a9", True), ("a9", "10", True)],
 )
-def test_an_event_after_a_list(listed: str, event: str, is_applied: bool) -> None:
+def test_event_older_than_the_list_is_ignored(listed: str, event: str, is_applied: bool) -> None:
     """When an event follows a list, it should be ignored only if both versions are numbers and it is not newer."""
     state = NodeState("n0", OPTIONS)
     state.on_list(NODE, PodList([], {}, listed), 0, server_ahead_seconds=0)
@@ -45,7 +45,7 @@ def test_an_event_after_a_list(listed: str, event: str, is_applied: bool) -> Non
     assert bool(state.pending()) is is_applied
 
 
-def test_a_pod_that_only_a_forgotten_drain_knows() -> None:
+def test_pod_of_a_forgotten_drain_is_not_new() -> None:
     """When a node's new drain no longer lists a pod, a step of its forgotten drain should not take that pod for new."""
     forgotten = NodeState("n0", OPTIONS)
     forgotten.on_list(NODE, PodList([pod_at("1")], {}, "1"), 0, server_ahead_seconds=0)
@@ -54,7 +54,7 @@ def test_a_pod_that_only_a_forgotten_drain_knows() -> None:
     assert forgotten.returning_pods.arrived_at(*forgotten.pending()) == -math.inf
 
 
-def test_many_drains_that_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replicas_are_swept_every_ten_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
     """When a drain ends every minute, the replicas of all nodes should be scanned only about every ten minutes."""
     sweeps: list[float] = []
     sweep = ReplicaTracker._sweep

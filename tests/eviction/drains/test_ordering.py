@@ -11,29 +11,29 @@ from informer.testing.eviction import BUDGETS, budget
 
 from .observing import drain_for, evicted_at
 from .simulation import Simulation
-from .test_commands import BROKEN, NEVER, failure
+from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain
 
 CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
-async def test_a_critical_pod_beside_a_webhook(server: Simulation, api: Any) -> None:
+async def test_critical_pod_does_not_wait_for_a_webhook(server: Simulation, api: Any) -> None:
     """When a webhook holds back a pod whose PDB allows the eviction, a critical pod should not wait for that."""
     server.budget("web", 1)
     held, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
     server.evictions.deny("later", when=lambda pod: pod["metadata"]["name"] == held)
-    await failure(api, "n0", timeout=20)
+    await failing_drain(api, "n0", timeout=20)
     assert evicted_at(server, dns) == 0
 
 
-async def test_a_critical_pod_beside_a_failing_one(server: Simulation, api: Any) -> None:
+async def test_critical_pod_waits_briefly_for_failing_evictions(server: Simulation, api: Any) -> None:
     """When another pod's evictions keep failing, a critical pod should wait for five seconds, but not much longer."""
     failing, dns = server.pod(*server.nodes(1)), server.pod("n0", "dns", **CRITICAL)
-    server.faults.add(match("create", name=failing), BROKEN, times=None)
-    await failure(api, "n0", timeout=40)
+    server.faults.add(match("create", name=failing), INTERNAL_ERROR, times=None)
+    await failing_drain(api, "n0", timeout=40)
     assert 5 <= (evicted_at(server, dns) or 0) <= 8
 
 
-async def test_a_critical_pod_beside_an_ignored_eviction(server: Simulation, api: Any) -> None:
+async def test_critical_pod_waits_ten_minutes_for_an_ignored_eviction(server: Simulation, api: Any) -> None:
     """When an accepted eviction never takes effect, a critical pod should go after ten minutes."""
     server.pod(*server.nodes(1), webhook="swallows")
     dns = server.pod("n0", "dns", **CRITICAL)
@@ -41,7 +41,7 @@ async def test_a_critical_pod_beside_an_ignored_eviction(server: Simulation, api
     assert evicted_at(server, dns) == 600
 
 
-async def test_a_critical_pod_beside_a_long_grace_period(server: Simulation, api: Any) -> None:
+async def test_critical_pod_waits_out_a_long_grace_period(server: Simulation, api: Any) -> None:
     """When a pod uses more than ten minutes of its grace period, a critical pod should keep waiting for it."""
     server.pod(*server.nodes(1), grace=900, stops_after=650)
     dns = server.pod("n0", "dns", **CRITICAL)
@@ -65,15 +65,15 @@ async def test_critical_pod_waits_while_a_replica_is_recreated(server: Simulatio
     db, dns = lose_a_replica(server)
     set_status_at(server, 2, expectedPods=3)
     set_status_at(server, 10, currentHealthy=3, disruptionsAllowed=1)
-    heard: list[NodeProgress] = []
-    await drain(api, "n0", on_progress=heard.append)
+    reports: list[NodeProgress] = []
+    await drain(api, "n0", on_progress=reports.append)
     assert (evicted_at(server, db), evicted_at(server, dns), server.refused) == (10, 10.5, 0)
-    assert not any(NEVER in progress.message for progress in heard)
+    assert not any(STUCK_PDB_ADVICE in progress.message for progress in reports)
 
 
 async def test_pdb_is_stuck_if_its_replica_is_not_recreated(server: Simulation, api: Any) -> None:
     """When a PDB has lost a pod for good, it should count as stuck after five seconds, despite further updates."""
     db, dns = lose_a_replica(server)
     set_status_at(server, 4, currentHealthy=1)
-    assert NEVER in str(await failure(api, "n0", timeout=20))
+    assert STUCK_PDB_ADVICE in str(await failing_drain(api, "n0", timeout=20))
     assert (server.asked.count((6, db)), evicted_at(server, dns)) == (1, 6)

@@ -12,14 +12,14 @@ from informer.testing import faults, match
 
 from .observing import drainer_of, evicted_at, in_seconds, times_of
 from .simulation import NODES, Simulation
-from .test_commands import BROKEN
+from .test_commands import INTERNAL_ERROR
 
 
 async def test_a_failed_read_stops_evictions(server: Simulation, api: Any) -> None:
     """When the node has been uncordoned and cannot be read, no pod should be evicted until it is cordoned again."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
-    server.later(2, lambda: server.faults.add(match("get", NODES), BROKEN, times=3))
+    server.later(2, lambda: server.faults.add(match("get", NODES), INTERNAL_ERROR, times=3))
     server.later(2, server.patch, NODES, "n0", {"spec": {"unschedulable": None}})
     server.later(3, server.budget, "web", 1)
     await drain(api, "n0")
@@ -42,7 +42,7 @@ async def test_a_cancelled_read_is_repeated(server: Simulation, api: Any) -> Non
     assert server.cordoned("n0")
 
 
-async def test_a_deadline_during_a_poll_for_volumes(server: Simulation, api: Any) -> None:
+async def test_empty_node_is_done_if_the_deadline_interrupts_a_poll(server: Simulation, api: Any) -> None:
     """When the deadline interrupts a poll of an empty node, the node should count as drained."""
     server.pod(*server.nodes(1), detaches_after=900)
     async with drainer_of(api) as drainer:
@@ -54,7 +54,7 @@ async def test_a_deadline_during_a_poll_for_volumes(server: Simulation, api: Any
         assert (await drainer.step("n0", deadline=deadline)).done
 
 
-async def test_an_occasional_uncordon(server: Simulation, api: Any) -> None:
+async def test_occasional_uncordons_are_always_reverted(server: Simulation, api: Any) -> None:
     """When someone uncordons the node every 40 seconds, the drain should keep cordoning it."""
     server.pod(*server.nodes(1), stops_after=170)
     for number in range(1, 5):

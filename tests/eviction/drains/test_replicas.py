@@ -18,7 +18,9 @@ from .simulation import GRACE, PODS, Simulation
     [(None, 3), (("", None), 3), (("spare", 6), 6), (("spare", None), 15)],
     ids=["no replacement", "unschedulable", "ready after six seconds", "never ready"],
 )
-async def test_how_long_the_last_ready_pod_waits(server: Simulation, api: Any, moves_to: Any, seconds: int) -> None:
+async def test_last_ready_pod_waits_for_a_starting_replacement(
+    server: Simulation, api: Any, moves_to: Any, seconds: int
+) -> None:
     """When a replacement is starting, the last ready pod should wait for it, and otherwise only until one should exist."""
     nodes = server.nodes(2)
     _, last = (server.pod(node, stops_after=1, moves_to=moves_to, terminationGracePeriodSeconds=2) for node in nodes)
@@ -27,7 +29,7 @@ async def test_how_long_the_last_ready_pod_waits(server: Simulation, api: Any, m
 
 
 @pytest.mark.parametrize(("successor", "timeout_seconds", "seconds"), [(False, 7, 0), (False, 66, 31), (True, 84, 39)])
-async def test_time_for_the_last_ready_pod_to_end(
+async def test_wait_leaves_time_for_the_remaining_grace_periods(
     server: Simulation, api: Any, successor: bool, timeout_seconds: int, seconds: int
 ) -> None:
     """When the other replica left on time, the wait should leave five seconds plus the grace periods that follow."""
@@ -39,7 +41,7 @@ async def test_time_for_the_last_ready_pod_to_end(
     assert evicted_at(server, last) == seconds
 
 
-async def test_the_selector_for_replacements(server: Simulation, api: Any) -> None:
+async def test_replacements_are_listed_by_shared_labels(server: Simulation, api: Any) -> None:
     """When replicas have labels of their own, or a webhook has removed all, only the shared ones should be listed."""
     nodes = server.nodes(3)
     server.pod("n0", webhook="takes over")
@@ -50,7 +52,7 @@ async def test_the_selector_for_replacements(server: Simulation, api: Any) -> No
 
 
 @pytest.mark.parametrize("first", ["has finished", "is evicted"])
-async def test_a_replica_that_is_not_ready(server: Simulation, api: Any, first: str) -> None:
+async def test_unready_replica_does_not_wait(server: Simulation, api: Any, first: str) -> None:
     """When the remaining replica is not ready, it should not wait, because it serves nothing."""
     nodes = server.nodes(2)
     other, last = (server.pod(node, stops_after=9) for node in nodes)
@@ -61,7 +63,7 @@ async def test_a_replica_that_is_not_ready(server: Simulation, api: Any, first: 
     assert evicted_at(server, last) == 0
 
 
-async def test_busy_controllers(server: Simulation, api: Any) -> None:
+async def test_many_evictions_extend_the_wait(server: Simulation, api: Any) -> None:
     """When many pods were just evicted, the last ready pod should give their controllers time to replace them all."""
     nodes = server.nodes(2)
     for _ in range(20):
@@ -86,7 +88,7 @@ async def test_another_eviction_restarts_the_wait(server: Simulation, api: Any) 
     assert evicted_at(server, last) == pytest.approx(20 + 0.1 + 62)
 
 
-async def test_a_replica_whose_eviction_is_ignored(server: Simulation, api: Any) -> None:
+async def test_ignored_eviction_delays_the_last_replica(server: Simulation, api: Any) -> None:
     """When the other replica's eviction is accepted without effect, the last one should wait a default grace period."""
     nodes = server.nodes(2)
     server.pod("n0", webhook="swallows")

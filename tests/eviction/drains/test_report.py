@@ -9,13 +9,13 @@ from eviction import drain
 
 from .observing import drainer_of, in_seconds
 from .simulation import GRACE, PODS, Simulation
-from .test_commands import failure
+from .test_commands import failing_drain
 
 
-async def test_a_pod_with_finalizers(server: Simulation, api: Any) -> None:
+async def test_report_names_finalizers(server: Simulation, api: Any) -> None:
     """When a terminating pod has finalizers, the report should name them."""
     server.edit(server.pod(*server.nodes(1), stops_after=None), finalizers=["a.test/x", "b.test/y"])
-    assert "(terminating, with finalizers a.test/x b.test/y)" in str(await failure(api, "n0", timeout=3))
+    assert "(terminating, with finalizers a.test/x b.test/y)" in str(await failing_drain(api, "n0", timeout=3))
 
 
 async def test_a_step_after_the_deadline_reports_untried_pods(server: Simulation, api: Any) -> None:
@@ -25,7 +25,7 @@ async def test_a_step_after_the_deadline_reports_untried_pods(server: Simulation
         assert (await drainer.step("n0", deadline=in_seconds(0))).blocked == {"default/web-0": "not tried yet"}
 
 
-async def test_a_pod_that_was_terminating_before(server: Simulation, api: Any) -> None:
+async def test_wait_counts_from_the_original_deletion(server: Simulation, api: Any) -> None:
     """When a pod on an unreachable node began terminating earlier, the wait should end with its grace period."""
     server.delete(PODS, server.pod(*server.nodes(1), stops_after=None))
     server.report("n0", "Unknown")

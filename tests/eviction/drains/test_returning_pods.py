@@ -12,7 +12,7 @@ from informer.testing import SubresourceCall, faults, match
 
 from .observing import drainer_of, times_of
 from .simulation import EVICTION, PODS, TOLERATES, Simulation
-from .test_commands import failure
+from .test_commands import failing_drain
 
 
 @pytest.mark.parametrize(
@@ -20,21 +20,23 @@ from .test_commands import failure
     [("swallows", True), ("takes over and denies", True), ("migrates and denies", False)],
     ids=["accepted, and the pod is still running", "denied, and the pod is orphaned", "denied without any effect"],
 )
-async def test_a_new_pod_after_a_webhook(server: Simulation, api: Any, webhook: str, stays: bool) -> None:
+async def test_new_pod_stays_only_if_the_eviction_can_have_caused_it(
+    server: Simulation, api: Any, webhook: str, stays: bool
+) -> None:
     """When a tolerating pod arrives after an eviction, it should stay only if that eviction can have caused it."""
     server.pod(*server.nodes(1), webhook=webhook, tolerations=TOLERATES)
     server.later(0.5, lambda: server.pod("n0", tolerations=TOLERATES))
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == (("default/web-1",) if stays else ())
 
 
-async def test_a_replacement_that_only_a_list_shows(server: Simulation, api: Any) -> None:
+async def test_replacement_found_by_a_list_stays(server: Simulation, api: Any) -> None:
     """When an evicted pod is gone before it was ever seen terminating, its replacement should still stay."""
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     server.faults.add(match("watch"), faults.DropEvents(), times=None)
     assert (await drain(api, "n0", timeout=100)).nodes["n0"].left == ("default/web-1",)
 
 
-async def test_a_replacement_before_the_response(server: Simulation, api: Any) -> None:
+async def test_replacement_arriving_before_the_response_stays(server: Simulation, api: Any) -> None:
     """When a replacement lands on another drained node while the eviction's response is delayed, it should stay."""
 
     async def respond_late(call: SubresourceCall) -> tuple[int, Any]:
@@ -49,16 +51,16 @@ async def test_a_replacement_before_the_response(server: Simulation, api: Any) -
     assert (await drain(api, nodes, keep_one_ready=False)).nodes["n1"].left == ("default/web-2",)
 
 
-async def test_a_replacement_that_a_person_has_caused(server: Simulation, api: Any) -> None:
+async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, api: Any) -> None:
     """When a person deletes a pod whose eviction a PDB has rejected, its replacement should have to leave."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES)
     server.later(2, server.delete, PODS, pod)
-    node = (await failure(api, "n0", timeout=10)).result.nodes["n0"]
+    node = (await failing_drain(api, "n0", timeout=10)).result.nodes["n0"]
     assert (list(node.blocked), node.left) == (["default/web-1"], ())
 
 
-async def test_a_new_pod_of_another_workload(server: Simulation, api: Any) -> None:
+async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: Any) -> None:
     """When a tolerating pod of another workload arrives after an eviction, it should not pass for the replacement."""
     server.pod(*server.nodes(1), stops_after=5, tolerations=TOLERATES)
     server.later(1, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
@@ -74,7 +76,9 @@ async def test_a_new_pod_of_another_workload(server: Simulation, api: Any) -> No
         ({"operator": "Exists", "effect": "NoExecute"}, False),
     ],
 )
-async def test_tolerations(server: Simulation, api: Any, toleration: Any, stays: bool) -> None:
+async def test_returning_pod_stays_only_if_it_tolerates_the_cordon(
+    server: Simulation, api: Any, toleration: Any, stays: bool
+) -> None:
     """When a pod returns to the node, it should be left there only if its toleration matches the cordon's taint."""
     server.pod(*server.nodes(1), comes_back=True, tolerations=[toleration])
     async with drainer_of(api) as drainer:
@@ -90,8 +94,8 @@ async def test_a_strict_drain_waits_for_a_returning_pod(server: Simulation, api:
     assert server.elapsed == 2.5
 
 
-async def test_a_pod_that_keeps_being_recreated(server: Simulation, api: Any) -> None:
+async def test_recreated_pod_fails_the_drain_after_three_evictions(server: Simulation, api: Any) -> None:
     """When a controller recreates its pod on the node, the drain should give up after exactly three evictions."""
     server.pod(*server.nodes(1), comes_back=True)
-    await failure(api, "n0")
+    await failing_drain(api, "n0")
     assert times_of(server, EVICTION) == [0, 1, 2]

@@ -13,24 +13,24 @@ from informer.testing import faults, match
 
 from .observing import drain_for, drainer_of, in_seconds
 from .simulation import NODES, PODS, TOLERATES, Simulation
-from .test_commands import BROKEN, failure
+from .test_commands import INTERNAL_ERROR, failing_drain
 
 
-async def test_cancelled_before_any_eviction(server: Simulation, api: Any) -> None:
+async def test_cancellation_during_the_list_reports_nothing(server: Simulation, api: Any) -> None:
     """When a drain is cancelled while it lists the pods, it should not report that the node has no pod to evict."""
     server.pod(*server.nodes(1))
     server.faults.add(match("list", PODS), faults.NoAnswer(), times=None)
-    heard: list[NodeProgress] = []
-    await drain_for(8, api, "n0", on_progress=heard.append)
-    assert heard == []
+    reports: list[NodeProgress] = []
+    await drain_for(8, api, "n0", on_progress=reports.append)
+    assert reports == []
 
 
-async def test_the_error_for_a_single_node(server: Simulation, api: Any) -> None:
+async def test_single_node_error_has_no_summary_line(server: Simulation, api: Any) -> None:
     """When the only node fails, the error should be that node's line alone."""
-    assert str(await failure(api, "n9")) == "n9: the node does not exist"
+    assert str(await failing_drain(api, "n9")) == "n9: the node does not exist"
 
 
-async def test_a_node_that_keeps_getting_pods(server: Simulation, api: Any) -> None:
+async def test_finished_nodes_are_revisited_at_most_three_times(server: Simulation, api: Any) -> None:
     """When two drained nodes get a new pod whenever the other has finished, it should go back three times only."""
     nodes = server.nodes(2)
     server.pod("n1", "db", stops_after=2)
@@ -67,15 +67,15 @@ async def test_node_replaced_before_its_turn_is_left_alone(server: Simulation, a
     nodes = server.nodes(2)
     server.pod("n0", stops_after=5)
     server.later(2, replace_node, server, "n1")
-    assert "n1: the node was replaced" in str(await failure(api, nodes, parallel=1))
+    assert "n1: the node was replaced" in str(await failing_drain(api, nodes, parallel=1))
     assert (server.cordoned("n1"), server.on("n1")) == (False, ["new-1"])
 
 
 async def test_node_replaced_between_cordon_attempts_is_left_alone(server: Simulation, api: Any) -> None:
     """When a node is recreated before its cordon is retried, it should be neither cordoned nor drained."""
-    server.faults.add(match("patch", NODES), BROKEN)
+    server.faults.add(match("patch", NODES), INTERNAL_ERROR)
     server.later(0.5, replace_node, server, "n0")
-    assert "n0: the node was replaced" in str(await failure(api, server.nodes(1)))
+    assert "n0: the node was replaced" in str(await failing_drain(api, server.nodes(1)))
     assert (server.cordoned("n0"), server.evicted) == (False, [])
 
 
@@ -112,7 +112,7 @@ async def test_strict_drain_retries_the_final_check(server: Simulation, api: Any
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
     server.later(2, server.pod, "n0", "late")
-    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), BROKEN, times=2))
+    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), INTERNAL_ERROR, times=2))
     await drain(api, nodes, strict=True)
     assert server.on("n0") == []
 
@@ -124,8 +124,8 @@ async def test_strict_drain_fails_without_the_final_check(
     """When a strict drain's check for new pods keeps failing, it should fail that node within the timeout."""
     nodes = server.nodes(2)
     server.pod("n1", stops_after=5)
-    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), BROKEN, times=None))
-    error = await failure(api, nodes, strict=True, timeout=limit)
+    server.later(2, lambda: server.faults.add(match("get", NODES, name="n0"), INTERNAL_ERROR, times=None))
+    error = await failing_drain(api, nodes, strict=True, timeout=limit)
     assert "n0: not safe to switch off; not checked for new pods" in str(error)
     assert server.elapsed == seconds
 
@@ -142,4 +142,4 @@ async def test_drained_node_survives_the_timeout_of_another(server: Simulation, 
     """When another node uses up a strict drain's timeout, it should still report the drained node as done."""
     nodes = server.nodes(2)
     server.pod("n1", stops_after=None)
-    assert (await failure(api, nodes, strict=True)).result.nodes["n0"].done
+    assert (await failing_drain(api, nodes, strict=True)).result.nodes["n0"].done

@@ -13,7 +13,7 @@ from informer.testing.eviction import BUDGETS, budget
 
 from .observing import drainer_of, evicted_at, times_of
 from .simulation import EVICTION, NODES, Simulation
-from .test_commands import BROKEN, FORBIDDEN, NEVER, failure
+from .test_commands import FORBIDDEN, INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain
 
 
 def owned_by(name: str) -> list[dict[str, Any]]:
@@ -38,8 +38,8 @@ async def test_a_failing_pod_keeps_its_place_for_five_seconds(server: Simulation
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, second = map(server.pod, nodes)
-    server.faults.add(match("create", name=first), BROKEN, times=None)
-    await failure(api, nodes, timeout=10)
+    server.faults.add(match("create", name=first), INTERNAL_ERROR, times=None)
+    await failing_drain(api, nodes, timeout=10)
     assert evicted_at(server, second) == 5
 
 
@@ -49,32 +49,32 @@ async def test_the_first_node_goes_first_after_an_outage(server: Simulation, api
     nodes = server.nodes(2)
     server.budget("web", 1, replaced_after=None)
     first, _ = map(server.pod, nodes)
-    server.faults.add(EVICTION, BROKEN, times=None)
+    server.faults.add(EVICTION, INTERNAL_ERROR, times=None)
     server.later(outage_seconds, server.faults.clear)
-    await failure(api, nodes, timeout=40)
+    await failing_drain(api, nodes, timeout=40)
     assert [name for _, _, name in server.evicted] == [first]
 
 
-async def test_a_signal_that_was_lost(server: Simulation, api: Any) -> None:
+async def test_failed_migration_trigger_is_retried_quickly(server: Simulation, api: Any) -> None:
     """When the request that should start a migration fails on its way, it should be repeated without waiting 30 s."""
     server.budget("web", 0)
     server.pod(*server.nodes(1), webhook="migrates")
-    server.faults.add(EVICTION, BROKEN)
+    server.faults.add(EVICTION, INTERNAL_ERROR)
     await drain(api, "n0", timeout=20)
     assert server.asked[0][0] == 1
 
 
-async def test_a_probe_that_fails(server: Simulation, api: Any) -> None:
+async def test_failed_probe_waits_a_full_interval(server: Simulation, api: Any) -> None:
     """When a probe of a blocking PDB gets a 500, the next probe should still be a full interval away."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
         server.pod(node)
-    server.faults.add(EVICTION, BROKEN, times=None)
-    await failure(api, "n0", timeout=70)
+    server.faults.add(EVICTION, INTERNAL_ERROR, times=None)
+    await failing_drain(api, "n0", timeout=70)
     assert times_of(server, EVICTION) == [30, 60]
 
 
-async def test_a_probe_that_succeeds(server: Simulation, api: Any) -> None:
+async def test_successful_probe_releases_all_pods(server: Simulation, api: Any) -> None:
     """When the watch has missed that a PDB allows disruptions, all pods should follow the first successful probe."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     for node in server.nodes(1) * 3:
@@ -85,7 +85,7 @@ async def test_a_probe_that_succeeds(server: Simulation, api: Any) -> None:
     assert times_of(server, EVICTION) == [30] * 3
 
 
-async def test_a_status_that_changes_nothing(server: Simulation, api: Any) -> None:
+async def test_irrelevant_status_change_wakes_no_node(server: Simulation, api: Any) -> None:
     """When a PDB's status changes and it still blocks for the same reason, no node should be woken."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, healthy=5, expected=9))
     server.patch(BUDGETS, "web", {"status": {"currentHealthy": 3}})
@@ -99,7 +99,7 @@ async def test_a_status_that_changes_nothing(server: Simulation, api: Any) -> No
         server.patch(BUDGETS, "web", {"status": {"expectedPods": 5}})  # now it is stuck, which the node has to report
         await asyncio.sleep(1)
         assert woken == ["n0"]
-        assert NEVER in (await drainer.step("n0")).message
+        assert STUCK_PDB_ADVICE in (await drainer.step("n0")).message
 
 
 async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -> None:
@@ -124,28 +124,30 @@ async def test_a_new_budget_wakes_only_its_nodes(server: Simulation, api: Any) -
         ({"minAvailable": "100%"}, "lower its minAvailable"),
     ],
 )
-async def test_the_fix_for_a_stuck_budget(server: Simulation, api: Any, spec: Any, fix: str) -> None:
+async def test_stuck_pdb_advice_matches_its_spec(server: Simulation, api: Any, spec: Any, fix: str) -> None:
     """When more replicas would not make a PDB allow a disruption, the report should not advise adding one."""
     server.pod(*server.nodes(1))
     stuck = budget("web", {"app": "web"}, allowed=0, expected=2)
     stuck["spec"] = {key: value for key, value in (stuck["spec"] | spec).items() if value is not None}
     server.create(BUDGETS, stuck)
-    assert str(await failure(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
+    assert str(await failing_drain(api, "n0", timeout=1)).endswith(f"even with all its pods ready: {fix})")
 
 
-async def test_a_later_pod_that_failed_once(server: Simulation, api: Any) -> None:
+async def test_one_error_does_not_block_the_next_node(server: Simulation, api: Any) -> None:
     """When the first node's evictions fail for good, one error on the next node should not block that node too."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, second = map(server.pod, nodes)
-    server.faults.add(match("create", name=first), BROKEN, times=None)
-    server.faults.add(match("create", name=second), BROKEN)
-    await failure(api, nodes, timeout=20)
+    server.faults.add(match("create", name=first), INTERNAL_ERROR, times=None)
+    server.faults.add(match("create", name=second), INTERNAL_ERROR)
+    await failing_drain(api, nodes, timeout=20)
     assert evicted_at(server, second) == 7
 
 
 @pytest.mark.parametrize(("opens_at", "woken_at"), [(10, 12), (40, 40)], ids=["after a wake", "after its requeue"])
-async def test_an_operator_that_abandons_a_node(server: Simulation, api: Any, opens_at: int, woken_at: int) -> None:
+async def test_overdue_node_yields_after_two_seconds(
+    server: Simulation, api: Any, opens_at: int, woken_at: int
+) -> None:
     """When the first node's step is two seconds overdue, the next node should get its disruption, and not before."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     _, second = map(server.pod, server.nodes(2))
@@ -158,7 +160,7 @@ async def test_an_operator_that_abandons_a_node(server: Simulation, api: Any, op
     assert evicted_at(server, second) == woken_at
 
 
-async def test_forgotten_during_a_step(server: Simulation, api: Any) -> None:
+async def test_node_forgotten_during_a_step_leaves_no_state(server: Simulation, api: Any) -> None:
     """When a node is forgotten while its step is running, it should leave nothing in the queues or the throttle."""
     server.budget("web", 0)
     server.pod(*server.nodes(1))
@@ -177,20 +179,20 @@ async def test_a_failed_node_leaves_the_queue(server: Simulation, api: Any) -> N
     forbidden, _, later = server.pod("n0", "db"), server.pod("n0"), server.pod("n1")
     server.faults.add(match("create", name=forbidden), FORBIDDEN, times=None)
     server.later(5, server.budget, "web", 1)
-    await failure(api, nodes)
+    await failing_drain(api, nodes)
     assert evicted_at(server, later) == 5
 
 
-async def test_a_pod_that_arrives_at_an_idle_queue(server: Simulation, api: Any) -> None:
+async def test_new_pod_of_a_stuck_pdb_is_tried_once(server: Simulation, api: Any) -> None:
     """When a new pod joins a PDB that needs all its pods, it should get its one request at once, as the others did."""
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     server.later(5, server.pod, "n0")
-    await failure(api, "n0", timeout=10)
+    await failing_drain(api, "n0", timeout=10)
     assert times_of(server, EVICTION) == [0, 6]  # a new pod of a workload that was sent an eviction waits a second
 
 
-async def test_a_node_that_is_listed_late(server: Simulation, api: Any) -> None:
+async def test_late_node_without_a_pdb_releases_the_next(server: Simulation, api: Any) -> None:
     """When the first node's pods arrive late and need no PDB, the next node should continue at that moment."""
     nodes = server.nodes(2)
     server.budget("web", 1)
@@ -201,7 +203,7 @@ async def test_a_node_that_is_listed_late(server: Simulation, api: Any) -> None:
     assert evicted_at(server, later) == 3
 
 
-async def test_a_disruption_that_was_never_counted(server: Simulation, api: Any) -> None:
+async def test_uncounted_disruption_is_reused_after_two_seconds(server: Simulation, api: Any) -> None:
     """When a PDB has not counted an accepted eviction for 2 s, the next step should use the disruption at once."""
     server.nodes(1)
     server.budget("web", 1)

@@ -14,7 +14,7 @@ from .simulation import TOLERATES, Simulation
 
 
 @pytest.mark.parametrize("deleted", [True, False], ids=["the claim is deleted", "a proxy has lost its route"])
-async def test_a_404_for_a_claim(server: Simulation, api: Any, deleted: bool) -> None:
+async def test_only_the_api_servers_404_means_a_deleted_claim(server: Simulation, api: Any, deleted: bool) -> None:
     """When the claim of a pod that stays gets a 404, only the API server's own should mean that it has no volume."""
     pod = server.pod(*server.nodes(1), "agent", owner="DaemonSet", detaches_after=1)
     if deleted:
@@ -25,7 +25,7 @@ async def test_a_404_for_a_claim(server: Simulation, api: Any, deleted: bool) ->
     assert (server.elapsed, "cannot tell the volumes" in node.problem) == ((5, False) if deleted else (0, True))
 
 
-async def test_the_volume_of_a_returned_pod(server: Simulation, api: Any) -> None:
+async def test_volume_of_a_returned_pod_is_not_awaited(server: Simulation, api: Any) -> None:
     """When a replacement returns with the evicted pod's claim, the drain should not wait for that volume."""
     volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "disk"}}]
     server.pod(*server.nodes(1), comes_back=True, tolerations=TOLERATES, volumes=volumes)

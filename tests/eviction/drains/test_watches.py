@@ -22,7 +22,9 @@ UNAUTHORIZED = faults.status_answer(401, "Unauthorized", "expired")
 @pytest.mark.parametrize(
     ("watches", "reads"), [("live", [0, 30, 60, 70]), ("silent", [0, 5, 35, 65, 95])], ids=["live", "silent"]
 )
-async def test_reads_beside_the_watches(server: Simulation, api: Any, watches: str, reads: list[int]) -> None:
+async def test_watched_node_is_still_read_periodically(
+    server: Simulation, api: Any, watches: str, reads: list[int]
+) -> None:
     """When a pod terminates slowly, the node should be read every 30 s, and early if the watch has shown nothing."""
     server.pod(*server.nodes(1), stops_after=70)
     if watches == "silent":
@@ -46,7 +48,7 @@ async def test_polling_slows_down(server: Simulation, api: Any) -> None:
     [(FORBIDDEN, [0, 1, 3], 1), (UNAUTHORIZED, [0, 1, 3, 7, 15], 0)],
     ids=["403", "401"],
 )
-async def test_a_watch_that_is_rejected(
+async def test_forbidden_watch_pauses_and_unauthorized_backs_off(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture, *, fault: Any, attempts: list[int], warnings: int
 ) -> None:
     """When PDBs are forbidden, it should warn and stop asking for minutes; expired credentials should only back off."""
@@ -73,7 +75,7 @@ async def test_a_slow_server_gets_more_time(server: Simulation, api: Any) -> Non
     assert times_of(server, match("watch", BUDGETS))[0] == 72
 
 
-async def test_an_undecodable_pod_that_leaves_in_silence(server: Simulation, api: Any) -> None:
+async def test_periodic_read_notices_that_an_invalid_pod_left(server: Simulation, api: Any) -> None:
     """When no event tells that an undecodable pod has left, a read after 30 seconds should find that out."""
     pod = server.pod(*server.nodes(1))
     damage(server, pod)
@@ -93,14 +95,16 @@ def pod_on_another_node(name: str, version: str) -> bytes:
 
 
 @pytest.mark.parametrize(("nodes", "pool_size", "watches"), [(10, 100, 10), (11, 100, 1), (3, 8, 1)])
-async def test_how_pods_are_watched(server: Simulation, api: Any, nodes: int, pool_size: int, watches: int) -> None:
+async def test_many_nodes_share_one_pod_watch(
+    server: Simulation, api: Any, nodes: int, pool_size: int, watches: int
+) -> None:
     """When there are over ten nodes, or the connection pool is small, one watch should cover the pods of all nodes."""
     api.configuration.connection_pool_maxsize = pool_size
     await drain(api, server.nodes(nodes))
     assert len({request.query["fieldSelector"] for request in server.watches(PODS)}) == watches
 
 
-async def test_the_nodes_may_not_be_watched(server: Simulation, api: Any) -> None:
+async def test_forbidden_node_watch_falls_back_to_polling(server: Simulation, api: Any) -> None:
     """When only pods may be watched, the drain should poll, and so notice an uncordon within seconds."""
     server.pod(*server.nodes(1), stops_after=9)
     server.forbid(NODES, "watch")
