@@ -1,4 +1,4 @@
-"""What the tests of this directory share: a clock to turn by hand, the server's answers, and a CallsApi in memory."""
+"""Shared test helpers: a manual clock, canned API server responses, and an in-memory client."""
 
 from __future__ import annotations
 

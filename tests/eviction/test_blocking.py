@@ -42,7 +42,7 @@ def is_cordoned(server, node):
     return bool(server.get(NODES, node)["spec"].get("unschedulable"))
 
 
-def test_cordon(server, client):
+def test_cordon_and_uncordon_patch_the_node(server, client):
     """When a node is cordoned and uncordoned, it should change the node, and raise for one that does not exist."""
     blocking.cordon(client, "one")
     assert is_cordoned(server, "one")
@@ -52,7 +52,7 @@ def test_cordon(server, client):
         blocking.cordon(client, "three")
 
 
-def test_callbacks(server, evictions, client):
+def test_callbacks_run_in_the_calling_thread(server, evictions, client):
     """When callbacks are given, it should run them in the calling thread, and cordon only after `on_cordon` returns."""
     threads, cordoned_before = set(), {}
 
@@ -75,7 +75,7 @@ def test_callbacks(server, evictions, client):
     assert is_cordoned(server, "one")
 
 
-def test_failures(server, evictions, client):
+def test_failures_raise_as_in_asyncio(server, evictions, client):
     """When a node or a callback fails, it should raise the same exception as the asyncio function."""
     with pytest.raises(ZeroDivisionError):
         blocking.drain(client, "one", on_cordon=lambda _: 1 / 0, **OPTIONS)
@@ -99,7 +99,7 @@ def test_arguments_are_forwarded(client, monkeypatch):
     assert blocking.drain(client, "one", **options) == options
 
 
-def test_ctrl_c(server, evictions, client):
+def test_ctrl_c_stops_watches_and_evictions(server, evictions, client):
     """When Ctrl-C interrupts a blocked drain, it should have ended its watches, so that no eviction can follow."""
     server.create(BUDGETS, budget("one", {"app": "one"}, allowed=0))
     reports = []
@@ -118,7 +118,7 @@ def test_ctrl_c(server, evictions, client):
     assert evictions.evicted == ["default/on-two"]
 
 
-def test_ctrl_c_during_an_eviction(server, client):
+def test_ctrl_c_reports_the_eviction_in_flight(server, client):
     """When Ctrl-C arrives while an eviction is in flight, it should still report that to `on_progress`."""
     reports = []
     server.add_subresource(PODS, "eviction", wait_for_ctrl_c)

@@ -1,4 +1,4 @@
-"""BudgetIndex: know before asking, wake up when it changes."""
+"""BudgetIndex: predicting rejections, and waking nodes when a PDB allows a disruption."""
 
 from __future__ import annotations
 
@@ -104,8 +104,10 @@ VERDICTS: dict[str, tuple[list[dict[str, Any]], PodRef, str]] = {
 
 
 @pytest.mark.parametrize(("budgets", "ref", "verdict"), VERDICTS.values(), ids=VERDICTS)
-def test_verdicts(world: IndexHarness, budgets: list[dict[str, Any]], ref: PodRef, verdict: str) -> None:
-    """When budgets are known, the verdict should be the server's, or "unknown" where that cannot be sure."""
+def test_verdict_predicts_the_api_server(
+    world: IndexHarness, budgets: list[dict[str, Any]], ref: PodRef, verdict: str
+) -> None:
+    """When PDBs are cached, it should predict the server's decision, or return "unknown" if it cannot."""
     for one in budgets:
         world.index.set(one)
     assert world.index.verdict(ref) == verdict
@@ -120,7 +122,9 @@ def test_verdicts(world: IndexHarness, budgets: list[dict[str, Any]], ref: PodRe
         ({"operator": "DoesNotExist"}, {}, {"app": "x"}),
     ],
 )
-def test_selector_expressions(world: IndexHarness, expression: Any, matching: Any, other: Any) -> None:
+def test_match_expressions_follow_kubernetes_semantics(
+    world: IndexHarness, expression: Any, matching: Any, other: Any
+) -> None:
     """When a selector has expressions, they should mean what they mean to the server."""
     world.index.set(budget(selector={"matchExpressions": [{"key": "app", **expression}]}))
     assert world.index.verdict(pod(labels=matching)) == "blocked"
@@ -128,7 +132,7 @@ def test_selector_expressions(world: IndexHarness, expression: Any, matching: An
 
 
 def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
-    """When budgets and pods come as a client's models, they should be understood the same."""
+    """When PDBs and pods come as a client's models, they should be understood the same."""
     selector = V1LabelSelector(match_expressions=[V1LabelSelectorRequirement(key="app", operator="In", values=["web"])])
     world.index.set(
         V1PodDisruptionBudget(
@@ -150,28 +154,28 @@ def test_client_models_are_read_like_dicts(world: IndexHarness) -> None:
 @pytest.mark.parametrize(
     "namespace", ["def*", "default,shop", "!shop", "Shop", "a.b", "", "n" * 64, "a/../b"], ids=ascii
 )
-def test_pod_in_no_namespace(namespace: str) -> None:
-    """When no namespace can have that name, it should be refused: the server's 404 would read as "the pod is gone"."""
+def test_invalid_namespace_is_rejected(namespace: str) -> None:
+    """When a namespace name is invalid, it should raise, because the 404 would be mistaken for a deleted pod."""
     with pytest.raises(ValueError, match="which no namespace can be called"):
         PodRef(name="web-0", namespace=namespace, uid="u")
 
 
-def test_pod_in_several_namespaces() -> None:
-    """When a namespace is no text, it should be refused, and the pod named."""
+def test_non_string_namespace_is_rejected() -> None:
+    """When a namespace is not a string, it should raise a TypeError that names the pod."""
     with pytest.raises(
         TypeError, match=r"the namespace of pod 'web-0' must be a string that names one namespace, not \['a', 'b'\]"
     ):
         PodRef(name="web-0", namespace=["a", "b"], uid="u")  # type: ignore[arg-type]  # the mistake under test
 
 
-def test_pod_in_a_namespace() -> None:
-    """When the server would take the name of a namespace, so should a reference."""
+def test_valid_namespace_is_accepted() -> None:
+    """When a namespace name is valid, it should accept the PodRef."""
     for namespace in ("0", "a--b", "n" * 63):
         assert PodRef(name="web-0", namespace=namespace, uid="u").key == f"{namespace}/web-0"
 
 
 def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
-    """When budgets and pods are objects of the informer package, they should be understood without it being imported."""
+    """When PDBs and pods are objects of the informer package, they should be understood without it being imported."""
     objects = pytest.importorskip("informer.core.objects")
     import json
 
@@ -189,16 +193,16 @@ def test_an_informers_objects_are_read_like_dicts(world: IndexHarness) -> None:
 
 
 @pytest.mark.parametrize("missing", ["name", "namespace", "uid"])
-def test_a_pod_without_identity_is_refused(missing: str) -> None:
-    """When a pod lacks what an eviction needs, it should be named: without a uid the wrong pod could go."""
+def test_pod_without_identity_is_rejected(missing: str) -> None:
+    """When a pod lacks its name, namespace or uid, it should raise an error that names the field."""
     metadata = {"name": "web-0", "namespace": "default", "uid": "u"}
     del metadata[missing]
     with pytest.raises(ValueError, match=f"no metadata.{missing}"):
         PodRef.of({"metadata": metadata})
 
 
-def test_old_data_is_unknown() -> None:
-    """When nothing was heard for long, a block should not be believed: the watch may be dead."""
+def test_stale_blocking_status_is_unknown() -> None:
+    """When a blocking status is older than `probe_every`, it should make no prediction."""
     world = IndexHarness(probe_every=300)
     world.index.set(budget())
     world.clock.advance(300)
@@ -210,7 +214,7 @@ def test_old_data_is_unknown() -> None:
 
 
 def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -> None:
-    """When a budget exists that cannot be read, nothing should be claimed about its namespace until it is fixed."""
+    """When a PDB exists that cannot be read, nothing should be claimed about its namespace until it is fixed."""
 
     class Entry:
         key = "default/broken"
@@ -225,8 +229,8 @@ def test_a_quarantined_budget_makes_its_namespace_unknown(world: IndexHarness) -
     assert world.index.verdict(pod()) == "blocked"
 
 
-def test_a_budget_without_a_name_is_refused(world: IndexHarness) -> None:
-    """When something is no budget, it should be refused by name and not become a block."""
+def test_pdb_without_a_namespace_is_rejected(world: IndexHarness) -> None:
+    """When a PDB has no namespace, it should raise a ValueError."""
     with pytest.raises(ValueError, match="must have a metadata.namespace and a metadata.name"):
         world.index.set({"metadata": {"name": "web"}})
 
@@ -250,7 +254,7 @@ def test_dropping_an_object_without_a_name_changes_nothing(world) -> None:
 
 
 def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> None:
-    """When the budget regains headroom, the key should be woken at once and allowed a second after its refusal."""
+    """When the PDB allows a disruption again, the key should be woken at once and allowed a second after its rejection."""
     world.index.set(budget())
     world.block("n1")
     world.clock.advance(7)
@@ -259,8 +263,8 @@ def test_headroom_releases_the_waiting_key_and_wakes_it(world: IndexHarness) -> 
     assert world.throttle.acquire("n1")
 
 
-def test_the_gap_keeps_a_flapping_budget_from_a_storm(world: IndexHarness) -> None:
-    """When the budget changes ten times a second, an attempt should still be a second away from its refusal."""
+def test_flapping_pdb_keeps_attempts_a_second_apart(world: IndexHarness) -> None:
+    """When the PDB changes ten times a second, an attempt should still be a second away from its rejection."""
     world.index.set(budget())
     world.block("n1")
     for _ in range(9):
@@ -273,8 +277,8 @@ def test_the_gap_keeps_a_flapping_budget_from_a_storm(world: IndexHarness) -> No
     assert world.take_woken() == ["n1"]
 
 
-def test_only_as_many_as_there_is_headroom_oldest_first(world: IndexHarness) -> None:
-    """When five nodes wait and the budget allows two, the two that waited longest should be woken, then the next two."""
+def test_oldest_keys_are_woken_up_to_the_allowed_disruptions(world: IndexHarness) -> None:
+    """When five nodes wait and the PDB allows two, the two that waited longest should be woken, then the next two."""
     world.index.set(budget())
     for number in (3, 1, 5, 2, 4):
         world.block(f"n{number}")
@@ -288,8 +292,8 @@ def test_only_as_many_as_there_is_headroom_oldest_first(world: IndexHarness) -> 
     assert world.throttle.peek("n4") is not None
 
 
-def test_other_budgets_wake_nobody(world: IndexHarness) -> None:
-    """When another budget has headroom, or the same one in another namespace, it should be none of this key's business."""
+def test_unrelated_pdbs_wake_no_key(world: IndexHarness) -> None:
+    """When an unrelated PDB allows disruptions, it should not wake the key."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(budget("db", selector={"matchLabels": {"app": "db"}}, allowed=5))
@@ -309,15 +313,15 @@ def test_other_budgets_wake_nobody(world: IndexHarness) -> None:
     ids=["stale", "negative", "no status"],
 )
 def test_a_doubtful_status_wakes_no_key(world: IndexHarness, changed: dict[str, Any]) -> None:
-    """When the status does not belong to the spec, its headroom should not be believed."""
+    """When the status does not belong to the spec, its allowed disruptions should not be believed."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(changed)
     assert world.take_woken() == []
 
 
-def test_a_dropped_budget_frees_who_waited_for_it_alone(world: IndexHarness) -> None:
-    """When a budget is deleted, its waiting keys should be woken, unless another budget still holds them."""
+def test_deleted_pdb_wakes_keys_that_nothing_else_blocks(world: IndexHarness) -> None:
+    """When a PDB is deleted, its waiting keys should be woken, unless another PDB still holds them."""
     world.index.set(budget())
     world.index.set(budget("other"))
     world.block("n1")
@@ -327,8 +331,8 @@ def test_a_dropped_budget_frees_who_waited_for_it_alone(world: IndexHarness) -> 
     assert world.take_woken() == ["n1"]
 
 
-def test_a_changed_selector_frees_who_is_no_longer_selected(world: IndexHarness) -> None:
-    """When a budget no longer selects the pod, the key should be woken whatever the headroom."""
+def test_changed_selector_wakes_deselected_keys(world: IndexHarness) -> None:
+    """When a PDB no longer selects the pod, the key should be woken whatever the allowed disruptions."""
     world.index.set(budget())
     world.block("n1")
     world.index.set(budget(selector={"matchLabels": {"app": "other"}}))
@@ -336,7 +340,7 @@ def test_a_changed_selector_frees_who_is_no_longer_selected(world: IndexHarness)
 
 
 def test_a_key_waits_before_its_budget_is_known(world: IndexHarness) -> None:
-    """When the refusal is faster than the watch, the budget that appears later should wake the key all the same."""
+    """When the rejection is faster than the watch, the PDB that appears later should wake the key anyway."""
     world.block("n1")
     world.index.set(budget())
     assert world.take_woken() == []
@@ -353,7 +357,7 @@ def test_a_pod_without_labels_waits_for_any_budget_of_its_namespace(world: Index
 
 
 def test_headroom_during_the_attempt_is_not_missed(world: IndexHarness) -> None:
-    """When the budget changes while the refusal is still on its way, the key should not wait out its interval."""
+    """When the PDB changes while the rejection is still on its way, the key should not wait out its interval."""
     world.index.set(budget())
     permit = world.throttle.acquire("n1")
     assert permit
@@ -383,7 +387,7 @@ ELSEWHERE = {"metadata": {"name": "other", "namespace": "elsewhere"}}
         ([budget(allowed=1), budget("other", DB)], "set", budget("other", DB, allowed=1), False),
     ],
 )
-def test_a_budget_stops_selecting_the_pod_during_the_attempt(world, before, method, changed, is_woken) -> None:
+def test_deselection_during_the_attempt_wakes_the_key(world, before, method, changed, is_woken) -> None:
     """When a PDB is deleted or changes its selector while an eviction is in flight, the key should be woken if that
     frees its pod, and only once."""
     for one in before:
@@ -399,7 +403,7 @@ def test_a_budget_stops_selecting_the_pod_during_the_attempt(world, before, meth
     assert world.take_woken() == []
 
 
-def test_headroom_from_before_the_attempt_is_no_news(world: IndexHarness) -> None:
+def test_status_from_before_the_attempt_wakes_no_key(world: IndexHarness) -> None:
     """When the index believes in headroom that the server has just denied, it should not try again every second."""
     world.index.set(budget(allowed=1))
     permit = world.throttle.acquire("n1")
@@ -410,8 +414,8 @@ def test_headroom_from_before_the_attempt_is_no_news(world: IndexHarness) -> Non
     assert world.take_woken() == []
 
 
-def test_headroom_is_granted_once_for_each_news(world: IndexHarness) -> None:
-    """When three attempts are under way while one place gets free, only one of them should be released."""
+def test_one_disruption_releases_one_key(world: IndexHarness) -> None:
+    """When a PDB allows one disruption while three attempts are in flight, it should release only one key."""
     world.index.set(budget())
     permits = [world.throttle.acquire(number) for number in range(3)]
     mark = world.throttle.mark()
@@ -424,8 +428,8 @@ def test_headroom_is_granted_once_for_each_news(world: IndexHarness) -> None:
 
 
 @pytest.mark.parametrize("ended", ["forget", "success", "interval over"])
-def test_who_no_longer_waits_takes_nobodys_place(world: IndexHarness, ended: str) -> None:
-    """When an older key's wait has ended without the budget, the headroom should go to the next."""
+def test_key_that_stopped_waiting_uses_no_disruption(world: IndexHarness, ended: str) -> None:
+    """When an older key's wait has ended without the PDB, the allowed disruptions should go to the next."""
     world.index.set(budget())
     world.block("n1")
     if ended == "forget":
@@ -440,8 +444,8 @@ def test_who_no_longer_waits_takes_nobodys_place(world: IndexHarness, ended: str
     assert world.take_woken() == ["n2"]
 
 
-def test_a_node_that_was_pruned_takes_nobodys_place(world: IndexHarness) -> None:
-    """When a waiting node left the cluster, the headroom should go to the next that waits."""
+def test_pruned_node_uses_no_disruption(world: IndexHarness) -> None:
+    """When a waiting node left the cluster, the allowed disruptions should go to the next that waits."""
     world.index.set(budget())
     world.block("n1")
     world.block("n2")
@@ -451,7 +455,7 @@ def test_a_node_that_was_pruned_takes_nobodys_place(world: IndexHarness) -> None
 
 
 def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
-    """When nodes come, are refused and leave for ever, and the budget never changes, the index should not grow."""
+    """When nodes come, are rejected and leave for ever, and the PDB never changes, the index should not grow."""
     world.index.set(budget())
     for number in range(500):
         world.block(number)
@@ -460,7 +464,7 @@ def test_nodes_that_left_do_not_pile_up(world: IndexHarness) -> None:
     assert len(world.index._budget_keys) <= 2
 
 
-def test_wake_may_call_back_and_news_may_come_from_threads(world: IndexHarness) -> None:
+def test_reentrant_wake_from_a_thread_does_not_deadlock(world: IndexHarness) -> None:
     """When wake uses the index, and another thread brings the change, nothing should deadlock."""
     seen: list[str] = []
     index = BudgetIndex(world.throttle, wake=lambda _key: seen.append(index.verdict(pod())))
@@ -502,8 +506,8 @@ def test_an_unrelated_pdb_does_not_wake_a_node_whose_pdb_is_unknown(world) -> No
 # ---------------------------------------------------------------- with evict_node
 
 
-async def test_a_sure_refusal_is_not_asked_for(world: IndexHarness) -> None:
-    """When the index is sure, the server should not be asked, and the node be armed as if it had been."""
+async def test_predicted_rejection_sends_no_request(world: IndexHarness) -> None:
+    """When a PDB is known to block a pod, it should skip the request and still delay the node."""
     api = FakeApi()
     world.index.set(budget())
     result = await evict_node(api, "n1", [pod("web-0"), pod("free", {})], throttle=world.throttle, budgets=world.index)
@@ -517,7 +521,7 @@ async def test_a_sure_refusal_is_not_asked_for(world: IndexHarness) -> None:
 
 
 async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None:
-    """When two budgets select a pod, the misconfiguration should be told with both names and without a request."""
+    """When two PDBs select a pod, the misconfiguration should be told with both names and without a request."""
     api = FakeApi()
     world.index.set(budget("b", allowed=9))
     world.index.set(budget("a", allowed=9))
@@ -530,7 +534,7 @@ async def test_two_budgets_are_known_without_asking(world: IndexHarness) -> None
 
 
 async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> None:
-    """When a budget allows two and ten of its pods are on the node, two should be tried and the others wait for a change."""
+    """When a PDB allows two and ten of its pods are on the node, two should be tried and the others wait for a change."""
     api = FakeApi()
     world.index.set(budget(allowed=2))
     pods = [pod(f"web-{number}") for number in range(10)]
@@ -539,8 +543,8 @@ async def test_no_more_are_tried_than_there_is_headroom(world: IndexHarness) -> 
     assert len(result.blocked) == 8
 
 
-async def test_a_probe_is_sent_now_and_then() -> None:
-    """When the index says blocked for ever, one request in each period should still ask the server itself."""
+async def test_blocking_pdb_is_probed_periodically() -> None:
+    """When the cached status keeps blocking, it should still send one eviction per `probe_every`."""
     world = IndexHarness(probe_every=300)
     api = FakeApi({"web-0": pdb_rejection()})
     world.index.set(budget())
@@ -556,8 +560,8 @@ async def test_a_probe_is_sent_now_and_then() -> None:
     assert any(one.outcome is Outcome.EVICTED for result in results for one in result.results), "the watch was dead"
 
 
-async def test_an_eviction_proves_a_status_wrong(world: IndexHarness) -> None:
-    """When the watch died and the budget has room, the first pod that goes should take the other nineteen with it."""
+async def test_successful_probe_evicts_the_other_pods(world: IndexHarness) -> None:
+    """When a probe succeeds despite a blocking cached status, it should evict the other pods in the same pass."""
     api = FakeApi()
     world.index.set(budget())
     pods = [pod(f"web-{number}") for number in range(20)]
@@ -569,8 +573,8 @@ async def test_an_eviction_proves_a_status_wrong(world: IndexHarness) -> None:
     assert second.requeue == Requeue.DONE
 
 
-async def test_one_pod_is_asked_about_for_all_of_its_budget(world: IndexHarness) -> None:
-    """When a status is too old to be believed and yet true, one refusal should do for twenty pods on two nodes."""
+async def test_one_probe_covers_all_pods_of_a_pdb(world: IndexHarness) -> None:
+    """When a stale status is confirmed by one rejection, it should skip the PDB's other pods on all nodes."""
     api = FakeApi({f"web-{number}": pdb_rejection() for number in range(20)})
     world.index.set(budget())
     pods = [pod(f"web-{number}") for number in range(20)]
@@ -582,8 +586,8 @@ async def test_one_pod_is_asked_about_for_all_of_its_budget(world: IndexHarness)
     assert len(api.evictions) == 1
 
 
-async def test_pods_that_are_gone_take_no_room(world: IndexHarness) -> None:
-    """When a budget allows two and the first two pods turn out to be gone, the next two should be tried in the same pass."""
+async def test_deleted_pods_use_no_disruption(world: IndexHarness) -> None:
+    """When a PDB allows two and the first two pods turn out to be gone, the next two should be tried in the same pass."""
     api = FakeApi({"web-0": GONE, "web-1": GONE})
     world.index.set(budget(allowed=2))
     pods = [pod(f"web-{number}") for number in range(4)]
@@ -591,8 +595,8 @@ async def test_pods_that_are_gone_take_no_room(world: IndexHarness) -> None:
     assert [one.outcome for one in result.results] == ["gone", "gone", "evicted", "evicted"]
 
 
-async def test_no_answer_is_no_answer_for_the_others(world: IndexHarness) -> None:
-    """When the one pod that is tried gets no answer, the pass should end there, instead of waiting for each of them in turn."""
+async def test_timed_out_probe_ends_the_pass(world: IndexHarness) -> None:
+    """When the probe times out, it should not try the PDB's other pods."""
     api = FakeApi({f"web-{number}": TimeoutError() for number in range(20)})
     world.index.set(budget())
     world.clock.advance(31)
@@ -637,8 +641,10 @@ async def test_a_probe_that_a_webhook_denies_is_the_only_probe(world) -> None:
     ],
     ids=["v1", "v1beta1", "v1beta1, version not told"],
 )
-async def test_the_empty_selector(resource: Resource, fed: str, verdict: str, evicted: bool) -> None:
-    """When a budget's selector is empty, it should select what it does to the server, though no item of a LIST tells its version."""
+async def test_empty_selector_depends_on_the_api_version(
+    resource: Resource, fed: str, verdict: str, evicted: bool
+) -> None:
+    """When a listed PDB has an empty selector, it should select all pods in policy/v1 and none in policy/v1beta1."""
     async with FakeApiServer([PODS, resource], bookmark_period=None) as server, server.api_client() as api:
         FakeEvictions(server, budgets=resource)
         server.create(resource, {**fake_budget("all", {}, allowed=0), "spec": {"selector": {}}})
@@ -659,6 +665,6 @@ async def test_the_empty_selector(resource: Resource, fed: str, verdict: str, ev
 
 
 def test_another_resource_is_not_followed(world: IndexHarness) -> None:
-    """When the informer of the pods is handed over, it should say so, instead of taking every pod for a budget."""
+    """When the informer of the pods is handed over, it should say so, instead of taking every pod for a PDB."""
     with pytest.raises(ValueError, match=r"requires an informer for poddisruptionbudgets, not one for pods\.v1"):
         world.index.follow(SharedInformer(FakeListerWatcher(PODS)))

@@ -41,8 +41,8 @@ def posts(server: FakeApiServer) -> list[Any]:
     return [json.loads(one.body) for one in server.requests if one.subresource == "eviction"]
 
 
-async def test_a_pass_over_a_node(server: FakeApiServer, api: Any) -> None:
-    """When one pod is protected and one is free, the free one should go, and the refusal be a budget's, with its name."""
+async def test_only_the_unprotected_pod_is_evicted(server: FakeApiServer, api: Any) -> None:
+    """When a PDB protects one of two pods, it should evict the other, and name the PDB in the rejection."""
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
     pods = [create(server, "db-0", "db"), create(server, "web-0")]
     result = await evict_node(api, "n1", pods, throttle=EvictionThrottle(30))
@@ -52,8 +52,8 @@ async def test_a_pass_over_a_node(server: FakeApiServer, api: Any) -> None:
     assert {body["deleteOptions"]["preconditions"]["uid"] for body in posts(server)} == {pod.uid for pod in pods}
 
 
-async def test_a_dry_run(server: FakeApiServer, api: Any) -> None:
-    """When it is a dry run, the server should hear so, and the pod stay."""
+async def test_dry_run_keeps_the_pod(server: FakeApiServer, api: Any) -> None:
+    """When `dry_run` is set, it should send `dryRun=All` and keep the pod."""
     pod = create(server, "web-0")
     assert (await evict(api, pod, dry_run=True)).outcome is Outcome.EVICTED
     assert server.get(PODS, "web-0")
@@ -70,7 +70,9 @@ async def test_a_dry_run(server: FakeApiServer, api: Any) -> None:
     ],
     ids=["503", "429", "403", "silence"],
 )
-async def test_trouble_is_never_repeated(server: FakeApiServer, client: str, fault: Any, kind: RefusalKind) -> None:
+async def test_client_retries_never_repeat_an_eviction(
+    server: FakeApiServer, client: str, fault: Any, kind: RefusalKind
+) -> None:
     """When the server fails, and though the client is configured to retry, one eviction should be one request."""
     pod = create(server, "web-0")
     server.faults.add(POST, fault, times=None)
@@ -81,22 +83,22 @@ async def test_trouble_is_never_repeated(server: FakeApiServer, client: str, fau
     assert len(posts(server)) == 1
 
 
-async def test_a_server_that_is_not_there(client: str) -> None:
-    """When no server listens, it should be a transient refusal, not an exception of the client."""
+async def test_connection_failure_is_transient(client: str) -> None:
+    """When no server listens, it should be a transient rejection, not an exception of the client."""
     async with open_client(client, "http://127.0.0.1:9", retries=None) as api:
         refusal = (await evict(api, PodRef(name="web-0", namespace="default", uid="u"), timeout=30)).refusal
     assert refusal is not None
     assert (refusal.kind, refusal.status) == (RefusalKind.TRANSIENT, None)
 
 
-async def test_the_blocking_client(client: str) -> None:
-    """When the package's blocking client is passed, it should be refused, with the name of the right one."""
+async def test_blocking_client_is_rejected(client: str) -> None:
+    """When the package's blocking client is passed, it should be rejected, with the name of the right one."""
     api = open_blocking_client(client)
     with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
         await evict(api, PodRef(name="web-0", namespace="default", uid="u"))
 
 
-async def test_a_token_that_runs_out(
+async def test_expired_token_is_refreshed(
     server: FakeApiServer, client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """When the token has run out and no informer shares the client, the eviction should fetch a fresh one itself."""
@@ -110,16 +112,16 @@ async def test_a_token_that_runs_out(
     assert server.objects(PODS) == []
 
 
-async def test_a_refusal_that_is_cut_off(server: FakeApiServer, api: Any) -> None:
-    """When only the status of a refusal arrives, it should be tried again soon and not wait for a person."""
+async def test_truncated_error_response_is_transient(server: FakeApiServer, api: Any) -> None:
+    """When the body of an error response is cut off, it should classify the failure as transient."""
     server.faults.add(POST, faults.Script(b'{"kind":', faults.Wait(1), End.RESET, status=404))
     refusal = (await evict(api, create(server, "web-0"))).refusal
     assert refusal is not None
     assert refusal.kind is RefusalKind.TRANSIENT
 
 
-async def test_a_budget_with_too_many_unconfirmed_evictions(server: FakeApiServer, api: Any) -> None:
-    """When the server answers 403 because the disruption controller is behind, it should wait the usual interval."""
+async def test_disrupted_pods_backlog_counts_as_a_pdb_rejection(server: FakeApiServer, api: Any) -> None:
+    """When the server responds 403 because the disruption controller is behind, it should wait the usual interval."""
     full = budget("web", {"app": "web"}, allowed=1)
     full["status"]["disruptedPods"] = {f"old-{number}": "2026-01-01T00:00:00Z" for number in range(2001)}
     server.create(BUDGETS, full)

@@ -55,8 +55,8 @@ def test_clamp_never_lengthens_and_is_never_negative(timeout: float, elapsed: fl
     assert deadline.expired is (left == 0)
 
 
-def test_a_start_that_is_missing_runs_no_clock() -> None:
-    """When the drain has not begun, it should have no limit yet, even an expired one."""
+def test_deadline_without_a_start_never_expires() -> None:
+    """When there is no start time, it should never expire, even with a timeout of zero."""
     for zero in ("unlimited", "expired"):
         deadline = Deadline.since(None, 0, zero=zero)
         assert (deadline.expired, deadline.remaining(), deadline.clamp(Requeue.DONE)) == (False, None, Requeue.DONE)
@@ -88,15 +88,15 @@ def test_a_wall_clock_jump_does_not_move_a_deadline_that_exists(jump: float) -> 
     )
 
 
-def test_a_clock_that_runs_backwards_leaves_no_more_than_there_was() -> None:
-    """When a bad monotonic clock steps back, it should not give time away."""
+def test_backward_clock_does_not_extend_the_deadline() -> None:
+    """When the monotonic clock steps back, it should not extend the deadline."""
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
     clock.advance(-3600)
     assert deadline.remaining() == 10
 
 
-def test_zero_is_a_choice() -> None:
+def test_zero_timeout_is_unlimited_or_expired_as_chosen() -> None:
     """When the timeout is zero, it should mean what the caller says it means."""
     assert not Deadline.since(START, 0, now=START).expired
     assert Deadline.since(START, 0, zero="expired", now=START).expired
@@ -112,7 +112,7 @@ def test_time_zones_do_not_matter() -> None:
     assert Deadline.since(other, 10, now=START, clock=Clock()).remaining() == 10
 
 
-def test_the_earliest_of_several() -> None:
+def test_earliest_returns_the_first_deadline() -> None:
     """When there are several limits, the first to end should count, and none at all is no limit."""
     clock = Clock()
     ten, five, none = (Deadline.since(START, limit, now=START, clock=clock) for limit in (10, 5, None))
@@ -122,14 +122,14 @@ def test_the_earliest_of_several() -> None:
 
 
 @pytest.mark.parametrize("timeout", [-1, math.nan, math.inf, True, "10s", timedelta(seconds=-1)])
-def test_a_timeout_that_makes_no_sense_never_becomes_unlimited(timeout: Any) -> None:
-    """When a timeout cannot be understood, it should be refused: silently unlimited is how drains run for ever."""
+def test_invalid_timeout_is_rejected(timeout: Any) -> None:
+    """When a timeout is invalid, it should raise instead of treating it as unlimited."""
     with pytest.raises(ValueError, match="timeout"):
         Deadline.since(START, timeout)
 
 
-def test_a_datetime_without_zone_is_refused() -> None:
-    """When a moment has no time zone, it should be refused by name."""
+def test_naive_datetime_is_rejected() -> None:
+    """When a datetime is naive or `zero` is unknown, it should raise an error that names the argument."""
     with pytest.raises(ValueError, match="started_at must have a time zone"):
         Deadline.since(datetime(2026, 1, 1), 10)  # noqa: DTZ001 - the mistake under test
     with pytest.raises(ValueError, match="now must have a time zone"):
@@ -141,8 +141,8 @@ def test_a_datetime_without_zone_is_refused() -> None:
 @pytest.mark.parametrize(
     "moment", [1796000000.0, 0, "2026-01-01T00:00:00Z", datetime(2026, 1, 1, tzinfo=UTC).date(), timedelta(1), True]
 )
-def test_what_is_no_datetime_is_refused(moment: object) -> None:
-    """When a moment is a number or a text, the error should name it and say how a datetime is made of it."""
+def test_non_datetime_is_rejected(moment: object) -> None:
+    """When a time is not a datetime, it should name the argument and show how to convert it."""
     with pytest.raises(TypeError, match=r"started_at must be a timezone-aware datetime, not .*datetime\.now\(UTC\)"):
         Deadline.since(moment, 60)  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(

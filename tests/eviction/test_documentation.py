@@ -11,21 +11,21 @@ import eviction
 
 
 @pytest.mark.parametrize("name", ["throttle", "requeue", "pass_results", "deadline", "refusal"])
-def test_the_ten_lines_of_each_module_work(name: str) -> None:
+def test_module_doctests_pass(name: str) -> None:
     """When the example in a module's docstring is run, it should do what it shows."""
     result = doctest.testmod(importlib.import_module(f"eviction.decide.{name}"))
     assert result.attempted >= 3
     assert result.failed == 0
 
 
-def test_all_names_what_is_public() -> None:
+def test_public_names_are_sorted_and_documented() -> None:
     """When everything is imported, each public name should be there, sorted, and documented."""
     assert sorted(eviction.__all__) == list(eviction.__all__)
     for name in eviction.__all__:
         assert getattr(eviction, name).__doc__, name
 
 
-def test_the_reason_for_memory_stands_in_the_class() -> None:
+def test_throttle_docstring_explains_in_memory_state() -> None:
     """When a reader wants to persist the throttle, its docstring should tell why not and what losing it costs."""
     text = eviction.EvictionThrottle.__doc__ or ""
     for word in ("in memory", "Losing it", "one immediate attempt", "annotation"):

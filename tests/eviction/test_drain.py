@@ -64,7 +64,7 @@ def blocked_pods(count: int, answers: dict[str, Response]) -> list[PodRef]:
     return pods
 
 
-async def test_ten_minutes_of_one_blocked_node() -> None:
+async def test_blocked_node_is_tried_once_per_interval() -> None:
     """When a node with twenty pods is blocked for ten minutes and the pass comes every 2 s, it should be tried at most 21
     times while all 300 passes run, and say the same in each of them."""
     api = FakeApi()
@@ -125,7 +125,7 @@ async def test_a_limit_shorter_than_the_interval_is_noticed_in_time() -> None:
 
 
 async def test_one_refused_pod_does_not_hold_up_its_siblings() -> None:
-    """When one of twenty pods is refused, the other nineteen should go in the very first pass."""
+    """When one of twenty pods is rejected, the other nineteen should go in the very first pass."""
     api = FakeApi()
     pods = blocked_pods(1, api.answers) + [pod(f"web-{number}") for number in range(19)]  # type: ignore[arg-type]  # as above
     operator = Operator(api, {"n1": pods}, throttle())

@@ -57,7 +57,7 @@ def outcomes(result: NodeResult) -> dict[str, str]:
 # ---------------------------------------------------------------- one pod
 
 
-async def test_the_request(api: FakeApi) -> None:
+async def test_request_has_a_uid_precondition_and_a_timeout(api: FakeApi) -> None:
     """When a pod is evicted, the request should carry its uid, a timeout, and be read by us and not by the client."""
     result = await evict(api, PodRef(name="web-0", namespace="team-a", uid="U1"), timeout=7, grace_period=0)
     assert result == EvictResult(PodRef(name="web-0", namespace="team-a", uid="U1"), Outcome.EVICTED)
@@ -73,7 +73,7 @@ async def test_the_request(api: FakeApi) -> None:
     assert sent["query_params"] == []
 
 
-async def test_a_dry_run_asks_without_doing(api: FakeApi) -> None:
+async def test_dry_run_is_sent_in_the_query(api: FakeApi) -> None:
     """When it is a dry run, the server should be told in the query, where admission sees it."""
     await evict(api, pod("web-0"), dry_run=True)
     assert api.calls[-1][2]["query_params"] == [("dryRun", "All")]
@@ -97,8 +97,10 @@ async def test_a_dry_run_asks_without_doing(api: FakeApi) -> None:
         (ApiException(status=403, reason="Forbidden"), Outcome.REFUSED, Kind.FORBIDDEN),
     ],
 )
-async def test_outcomes(api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None) -> None:
-    """When the server answers, or does not, it should be one of four outcomes, and never sent twice."""
+async def test_each_response_maps_to_an_outcome(
+    api: FakeApi, answer: Any, outcome: Outcome, kind: RefusalKind | None
+) -> None:
+    """When an eviction succeeds or fails, it should return the matching outcome without a retry."""
     api.answers["web-0"] = answer
     result = await evict(api, pod("web-0"))
     assert result.outcome is outcome
@@ -107,14 +109,14 @@ async def test_outcomes(api: FakeApi, answer: Any, outcome: Outcome, kind: Refus
 
 
 async def test_a_terminating_pod_is_left_alone(api: FakeApi) -> None:
-    """When a pod is on its way out, nothing should be sent."""
+    """When a pod is terminating, nothing should be sent."""
     assert (await evict(api, pod("web-0", terminating=True))).outcome is Outcome.TERMINATING
     assert api.calls == []
 
 
 @pytest.mark.parametrize("limit", [20, timedelta(seconds=20)])
-async def test_silence_ends_in_time(api: FakeApi, limit: float | timedelta) -> None:
-    """When the server never answers, it should give up after the timeout and call the outcome unknown."""
+async def test_missing_response_times_out_as_transient(api: FakeApi, limit: float | timedelta) -> None:
+    """When the server never responds, it should give up after the timeout and call the outcome unknown."""
     api.answers["web-0"] = lambda: asyncio.sleep(3600)
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -124,7 +126,7 @@ async def test_silence_ends_in_time(api: FakeApi, limit: float | timedelta) -> N
 
 
 async def test_the_connection_is_given_back(api: FakeApi) -> None:
-    """When an answer was read its connection should be released, and closed when reading it was cut off."""
+    """When a response was read its connection should be released, and closed when reading it was cut off."""
     await evict(api, pod("web-0"))
     assert EVICTED.log.pop() == "release"
 
@@ -139,8 +141,8 @@ async def test_the_connection_is_given_back(api: FakeApi) -> None:
     assert stuck.log == ["close"]
 
 
-async def test_cancellation_goes_through(api: FakeApi) -> None:
-    """When the task is cancelled, evict should not make a result of it."""
+async def test_cancellation_propagates(api: FakeApi) -> None:
+    """When the task is cancelled, it should raise CancelledError."""
     api.answers["web-0"] = lambda: asyncio.sleep(3600)
     task = asyncio.create_task(evict(api, pod("web-0")))
     await asyncio.sleep(1)
@@ -149,8 +151,8 @@ async def test_cancellation_goes_through(api: FakeApi) -> None:
         await task
 
 
-async def test_a_bug_is_not_taken_for_bad_weather(api: FakeApi) -> None:
-    """When our own code is wrong, it should be seen and not retried for ever as transient."""
+async def test_unexpected_exception_propagates(api: FakeApi) -> None:
+    """When the client raises an unexpected exception, it should propagate it instead of calling it transient."""
     api.answers["web-0"] = KeyError("bug")
     with pytest.raises(KeyError):
         await evict(api, pod("web-0"))
@@ -164,16 +166,18 @@ async def test_a_bug_is_not_taken_for_bad_weather(api: FakeApi) -> None:
         ({"grace_period": -1}, ValueError, "grace_period"),
     ],
 )
-async def test_bad_arguments(api: FakeApi, change: dict[str, Any], error: type[Exception], text: str) -> None:
-    """When an argument makes no sense, it should be named before anything is sent."""
+async def test_invalid_arguments_raise_before_any_request(
+    api: FakeApi, change: dict[str, Any], error: type[Exception], text: str
+) -> None:
+    """When an argument is invalid, it should be named before anything is sent."""
     with pytest.raises(error, match=text):
         await evict(api, pod("web-0"), **change)
     assert api.calls == []
 
 
 @pytest.mark.parametrize("form", ["dict", "model", "informer's object", "reference"])
-async def test_pods_as_people_have_them(api: FakeApi, form: str) -> None:
-    """When a pod comes from a client, an informer or a file, it should be evicted as it is, alone and with its node."""
+async def test_every_pod_form_is_accepted(api: FakeApi, form: str) -> None:
+    """When a pod is a dict, a model, an informer's object or a PodRef, it should be accepted by both functions."""
     body = {"metadata": {"name": "web-0", "namespace": "shop", "uid": "U1"}, "spec": {}}
     made: dict[str, Any] = {
         "dict": body,
@@ -196,8 +200,8 @@ async def test_pods_as_people_have_them(api: FakeApi, form: str) -> None:
     ],
     ids=["no uid", "a name", "a deployment"],
 )
-async def test_what_is_no_pod_is_refused(api: FakeApi, pod: Any, text: str) -> None:
-    """When something else than a pod is passed, it should be refused: the server's 404 would read as "the pod is gone"."""
+async def test_non_pod_is_rejected(api: FakeApi, pod: Any, text: str) -> None:
+    """When the argument is not a complete pod, it should raise before any request."""
     with pytest.raises(ValueError, match=text):
         await evict(api, pod)
     with pytest.raises(ValueError, match=text):
@@ -205,8 +209,8 @@ async def test_what_is_no_pod_is_refused(api: FakeApi, pod: Any, text: str) -> N
     assert api.calls == []
 
 
-def test_a_reference_is_made_by_keyword() -> None:
-    """When name and namespace could be mixed up, it should not be possible: the server would say that the pod is gone."""
+def test_pod_ref_is_keyword_only() -> None:
+    """When a PodRef gets positional arguments, it should raise, so that name and namespace cannot be swapped."""
     with pytest.raises(TypeError, match="positional"):
         PodRef("shop", "web", "U1")  # type: ignore[call-arg]  # the mistake under test
 
@@ -214,8 +218,8 @@ def test_a_reference_is_made_by_keyword() -> None:
 # ---------------------------------------------------------------- the client
 
 
-async def test_the_client_inside_an_api_object(api: FakeApi) -> None:
-    """When CoreV1Api is passed instead of its ApiClient, it should do what is meant."""
+async def test_api_object_is_accepted_as_a_client(api: FakeApi) -> None:
+    """When a CoreV1Api is passed, it should use its ApiClient."""
     core: Any = CoreV1Api(api)  # type: ignore[arg-type]  # a client in memory
     assert (await evict(core, pod("a"))).outcome is Outcome.EVICTED
     result = await evict_node(core, "n1", [pod("b")], throttle=EvictionThrottle())
@@ -228,8 +232,10 @@ async def test_the_client_inside_an_api_object(api: FakeApi) -> None:
     [None, "https://cluster:6443", object(), ApiClient, CoreV1Api],
     ids=["none", "url", "object", "class", "other class"],
 )
-async def test_what_is_no_client_is_refused_at_once(client: Any) -> None:
-    """When something cannot send requests, it should be refused by name, before the throttle counts an attempt."""
+async def test_invalid_client_is_rejected_before_the_attempt(client: Any) -> None:
+    """When something cannot send requests, it should be rejected with an error that names it, before the throttle
+    counts an attempt.
+    """
     throttle = EvictionThrottle()
     with pytest.raises(TypeError, match=r"cannot evict with this client: .*ApiClient.*kubernetes_asyncio"):
         await evict(client, pod("a"))
@@ -251,8 +257,8 @@ async def test_discovery_is_asked_once_per_client(version: str) -> None:
     assert [method for method, _, _ in api.calls] == ["GET", "POST", "POST", "POST"]
 
 
-async def test_without_discovery_the_refused_version_teaches() -> None:
-    """When discovery is not to be had, a 400 that names the version should lead to the other one, and be remembered."""
+async def test_rejected_v1_falls_back_to_v1beta1() -> None:
+    """When discovery fails and policy/v1 is rejected, it should switch to policy/v1beta1 and remember that."""
 
     class Old(FakeApi):
         async def call_api(self, resource_path: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
@@ -269,8 +275,8 @@ async def test_without_discovery_the_refused_version_teaches() -> None:
     assert [name for name, _ in api.evictions] == ["v1", "web-0", "web-0"]
 
 
-async def test_a_client_that_cannot_be_remembered() -> None:
-    """When a client has no identity to remember it by, it should work all the same, without asking each time."""
+async def test_unhashable_client_skips_discovery() -> None:
+    """When a client cannot be a weak key, it should evict without discovery."""
 
     @frozen(eq=True, unsafe_hash=False)
     class Values:
@@ -285,8 +291,8 @@ async def test_a_client_that_cannot_be_remembered() -> None:
 # ---------------------------------------------------------------- one pass over a node
 
 
-async def test_mixed_pods(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod of a node is refused, the others should be evicted in the same pass."""
+async def test_rejected_pod_does_not_stop_the_others(api: FakeApi, throttle: EvictionThrottle) -> None:
+    """When one pod of a node is rejected, the others should be evicted in the same pass."""
     api.answers = {"b": pdb_rejection(), "c": GONE}
     pods = [pod("d"), pod("c"), pod("b"), pod("a"), pod("e", terminating=True)]
     result = await evict_node(api, "n1", pods, throttle=throttle)
@@ -296,7 +302,7 @@ async def test_mixed_pods(api: FakeApi, throttle: EvictionThrottle) -> None:
     assert result.message == "n1: 1 pod not evicted: default/b (disruption budget web allows no disruption)"
 
 
-async def test_a_gated_pass_sends_nothing_and_says_the_same(
+async def test_throttled_pass_sends_nothing_and_keeps_its_message(
     api: FakeApi, throttle: EvictionThrottle, clock: Clock
 ) -> None:
     """When it is not the node's turn, nothing should be sent, and a condition should not change."""
@@ -325,10 +331,10 @@ async def test_a_node_without_refusals_is_cleared(api: FakeApi, throttle: Evicti
 
 
 @pytest.mark.parametrize("pods", [[], [pod("a", terminating=True)]], ids=["empty", "only terminating"])
-async def test_nothing_left_to_ask_for_clears_the_node(
+async def test_node_without_pods_to_evict_is_cleared(
     api: FakeApi, throttle: EvictionThrottle, pods: list[PodRef]
 ) -> None:
-    """When the blocked pods went some other way, the node should not stay armed for what is no more."""
+    """When no pod is left to evict, it should drop the node's delay."""
     api.answers = {"b": pdb_rejection()}
     await evict_node(api, "n1", [pod("b")], throttle=throttle)
     result = await evict_node(api, "n1", pods, throttle=throttle)
@@ -363,7 +369,7 @@ async def test_after_the_deadline_nothing_is_sent(api: FakeApi, throttle: Evicti
 
 
 async def test_a_call_in_flight_at_the_deadline_is_cut_off(api: FakeApi) -> None:
-    """When an answer does not come before the limit, the pass should end at the limit, with the other answers kept."""
+    """When a response does not come before the limit, the pass should end at the limit, with the other responses kept."""
     loop = asyncio.get_running_loop()
     throttle = EvictionThrottle(30, clock=loop.time)
     api.answers = {"slow": lambda: asyncio.sleep(25), "busy": pdb_rejection()}
@@ -399,8 +405,8 @@ async def test_concurrency_is_bounded(api: FakeApi, throttle: EvictionThrottle) 
 
 
 @pytest.mark.parametrize("how", ["cancelled", "bug"])
-async def test_a_pass_that_breaks_off_leaves_the_node_armed(api: FakeApi, throttle: EvictionThrottle, how: str) -> None:
-    """When a pass is cancelled or fails in the middle, it was an attempt: the next one waits its turn."""
+async def test_interrupted_pass_delays_the_node(api: FakeApi, throttle: EvictionThrottle, how: str) -> None:
+    """When a pass is cancelled or raises, it should delay the node for one interval."""
     api.answers = {"a": KeyError("bug") if how == "bug" else lambda: asyncio.sleep(3600)}
     task = asyncio.create_task(evict_node(api, "n1", [pod("a")], throttle=throttle))
     await asyncio.sleep(1)
@@ -420,7 +426,7 @@ async def test_two_passes_at_once_send_one_batch(api: FakeApi, throttle: Evictio
 
 
 async def test_a_misconfigured_pod_does_not_slow_the_node(api: FakeApi, throttle: EvictionThrottle) -> None:
-    """When one pod has two budgets and another waits for its own, the node should come back for the latter."""
+    """When one pod has two PDBs and another waits for its own, the node should come back for the latter."""
     api.answers = {"a": SEVERAL, "b": pdb_rejection()}
     both = await evict_node(api, "n1", [pod("a"), pod("b")], throttle=throttle)
     alone = await evict_node(api, "n2", [pod("a")], throttle=throttle)

@@ -25,7 +25,9 @@ def posts(server: FakeApiServer) -> int:
     return sum(one.subresource == "eviction" for one in server.requests)
 
 
-async def test_an_eviction(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
+async def test_eviction_deletes_only_the_pod_with_that_uid(
+    server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
+) -> None:
     """When nothing forbids it, the pod should go; a dry run, or the uid of an earlier pod, should leave it."""
     ref = create(server, "web-0")
     assert (await evict(api, ref, dry_run=True)).outcome is Outcome.EVICTED
@@ -36,8 +38,10 @@ async def test_an_eviction(server: FakeApiServer, evictions: FakeEvictions, api:
     assert (await evict(api, ref)).outcome is Outcome.GONE
 
 
-async def test_every_refusal_over_real_http(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
-    """When the server refuses for any of its reasons, the kind should be told from the bytes that came."""
+async def test_each_rejection_is_classified_over_http(
+    server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
+) -> None:
+    """When the server rejects an eviction, it should derive the kind from the HTTP response."""
     server.create(BUDGETS, budget("full", {"app": "full"}, allowed=0))
     server.create(BUDGETS, budget("stale", {"app": "stale"}, allowed=1))
     server.patch(BUDGETS, "stale", {"spec": {"minAvailable": 9}})
@@ -68,7 +72,7 @@ async def test_every_refusal_over_real_http(server: FakeApiServer, evictions: Fa
     assert evictions.evicted == []
 
 
-async def test_an_old_server_is_spoken_to_in_its_version() -> None:
+async def test_old_server_gets_v1beta1_evictions() -> None:
     """When only policy/v1beta1 is served, no request should be wasted, and "not observed" is told without Retry-After."""
     async with FakeApiServer([PODS, BETA_BUDGETS], bookmark_period=None) as server, server.api_client() as api:
         evictions = FakeEvictions(server, budgets=BETA_BUDGETS)
@@ -82,8 +86,8 @@ async def test_an_old_server_is_spoken_to_in_its_version() -> None:
         assert evictions.evicted == ["default/db-0"]
 
 
-async def test_bytes_that_are_no_utf8(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
-    """When the refusal has a byte that is no UTF-8, which the client trips over, it should still be read."""
+async def test_invalid_utf8_body_is_classified(server: FakeApiServer, evictions: FakeEvictions, api: ApiClient) -> None:
+    """When a rejection's body is not valid UTF-8, it should still classify it."""
     body = b'{"kind":"Status","message":"\xff","details":{"causes":[{"reason":"DisruptionBudget","message":"\xfe"}]}}'
     server.faults.add(match(subresource="eviction"), faults.Answer(429, body))
     result = await evict(api, create(server, "web-0"))
@@ -95,7 +99,7 @@ async def test_bytes_that_are_no_utf8(server: FakeApiServer, evictions: FakeEvic
 async def test_a_broken_connection_is_tried_once(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, then: faults.End
 ) -> None:
-    """When the connection breaks before the answer, the request should not be repeated: the pod may be gone already."""
+    """When the connection breaks before the response, the request should not be repeated: the pod may be gone already."""
     server.faults.add(match(subresource="eviction"), faults.NoAnswer(then), times=None)
     result = await evict(api, create(server, "web-0"), timeout=5)
     assert result.refusal is not None
@@ -106,8 +110,9 @@ async def test_a_broken_connection_is_tried_once(
 async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When an informer tells the index that the budget has headroom again, the blocked node should be woken, and be
-    evicted within two seconds while the throttle would have waited thirty."""
+    """When an informer tells the index that the PDB allows a disruption again, the blocked node should be woken, and be
+    evicted within two seconds while the throttle would have waited thirty.
+    """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     ref = create(server, "web-0")
@@ -140,8 +145,9 @@ async def test_a_budgets_headroom_resumes_the_drain_in_about_a_second(
 async def test_ten_nodes_share_one_budget_without_a_storm(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
-    """When ten nodes wait for one budget that frees one place every five seconds, each place should be worth about one
-    request, and all ten drains be over within the minute."""
+    """When ten nodes share a PDB that allows a disruption every five seconds, it should finish within a minute and
+    twenty requests.
+    """
     loop = asyncio.get_running_loop()
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0))
     refs = {f"n{number}": create(server, f"web-{number}") for number in range(10)}

@@ -1,4 +1,4 @@
-"""What operators met in the field, and what should happen instead: whole passes over HTTP."""
+"""Eviction failures reported for other operators, reproduced as whole passes over HTTP."""
 
 from __future__ import annotations
 
@@ -47,8 +47,9 @@ def posts(server: FakeApiServer, name: str = "") -> list[float]:
 async def test_a_refused_node_is_tried_once_per_interval_and_nobody_else_waits(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When n1 is refused for 120 s, n2 is free, and n3 comes, leaves and comes back, each should be tried when it is due
-    and the pass keep its 2 s, whatever the wall clock does."""
+    """When n1 is rejected for 120 s, n2 is free, and n3 comes, leaves and comes back, each should be tried when it is
+    due and the pass keep its 2 s, whatever the wall clock does.
+    """
     loop = asyncio.get_running_loop()
     began = loop.time()
     server.create(BUDGETS, budget("db", {"app": "db"}, allowed=0))
@@ -111,7 +112,7 @@ NONE = Requeue.from_result(requeue_after=0)
     ],
     ids=["a", "b", "c", "e empty", "e none"],
 )
-def test_no_order_decides(requeues: list[Requeue | None], expected: Requeue) -> None:
+def test_earliest_requeue_wins_in_any_order(requeues: list[Requeue | None], expected: Requeue) -> None:
     """When the parts of a pass report in any order, the earliest should win; "none" is never the smallest, and a
     moment that has passed is "now"."""
     for order in itertools.permutations(requeues):
@@ -134,8 +135,10 @@ def test_an_exception_is_reported_and_hides_nothing(order: tuple[str, ...]) -> N
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, "5", True])
-def test_what_is_no_delay_is_refused_loudly(value: Any) -> None:
-    """When a delay is NaN, infinite, text or bool, it should be refused; a microsecond and ten thousand hours are fine."""
+def test_invalid_delay_is_rejected(value: Any) -> None:
+    """When a delay is NaN, infinite, text or bool, it should be rejected; a microsecond and ten thousand hours are
+    fine.
+    """
     with pytest.raises(ValueError, match="delay"):
         Requeue.after(value)
     assert Requeue.after(timedelta(microseconds=1)) not in (Requeue.DONE, Requeue.NOW)
@@ -148,7 +151,7 @@ def test_what_is_no_delay_is_refused_loudly(value: Any) -> None:
 @pytest.mark.parametrize(
     ("at", "left", "expired"), [(0, 10.0, False), (9.9, 0.1, False), (10, 0.0, True), (15, 0.0, True)]
 )
-def test_a_delay_of_30_s_under_a_limit_of_10_s(at: float, left: float, expired: bool) -> None:
+def test_requeue_is_clamped_to_the_deadline(at: float, left: float, expired: bool) -> None:
     """When 30 s are wanted and the limit is 10 s, the wake-up should be at the limit, and never negative after it."""
     clock = Clock(0.0)
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -169,13 +172,17 @@ def test_a_delay_of_30_s_under_a_limit_of_10_s(at: float, left: float, expired: 
     ],
     ids=["c none", "c zero", "d", "e", "f", "g"],
 )
-def test_the_other_cases(started: float | None, timeout: float | None, wanted: Requeue, expected: float) -> None:
-    """When there is no limit, no start, a start in the future or no delay, the wake-up should be the sensible one."""
+def test_clamp_handles_missing_and_future_times(
+    started: float | None, timeout: float | None, wanted: Requeue, expected: float
+) -> None:
+    """When the timeout, start or delay is absent, or the start is in the future, it should return the earlier of the
+    delay and any deadline.
+    """
     began = None if started is None else START + timedelta(seconds=started)
     assert Deadline.since(began, timeout, now=START, clock=Clock()).clamp(wanted).delay == expected
 
 
-async def test_a_limit_of_two_hours_is_two_hours(server: FakeApiServer, api: ApiClient) -> None:
+async def test_slow_requests_do_not_extend_the_deadline(server: FakeApiServer, api: ApiClient) -> None:
     """When every call hangs 100 s before its 429, the limit of 7200 s should be noticed within one interval of 7200 s:
     it is a point in time, not a number of tries."""
     FakeEvictions(server)
@@ -194,7 +201,7 @@ async def test_a_limit_of_two_hours_is_two_hours(server: FakeApiServer, api: Api
 
 
 async def test_a_call_in_flight_at_the_limit_is_cancelled(server: FakeApiServer, api: ApiClient) -> None:
-    """When the answer would come after the limit, the pass should end at the limit and its connection be closed."""
+    """When the response would come after the limit, the pass should end at the limit and its connection be closed."""
     FakeEvictions(server)
     server.faults.add(match(subresource="eviction"), faults.Delay(25))
     loop = asyncio.get_running_loop()
@@ -234,11 +241,10 @@ ANSWERS = {
 
 
 @pytest.mark.parametrize(("answer", "kind", "wait"), ANSWERS.values(), ids=ANSWERS)
-async def test_each_answer_is_told_apart(
+async def test_each_response_gets_its_kind_and_delay(
     server: FakeApiServer, api: ApiClient, answer: faults.Answer, kind: str, wait: float | None
 ) -> None:
-    """When the server says 500 for two budgets, 429 for a budget or for load, or accepts, each should be taken for what it
-    is: neither a success, nor an exception that ends the pass, nor a budget that is none."""
+    """When the server accepts or rejects an eviction, it should return the matching kind, requeue and message."""
     server.faults.add(match(subresource="eviction"), answer)
     throttle = EvictionThrottle(30, clock=asyncio.get_running_loop().time)
     ref = PodRef(name="web-0", namespace="default", uid="U1")
@@ -265,7 +271,7 @@ async def test_a_retry_after_beyond_the_limit_does_not_outlive_it(server: FakeAp
 # ---------------------------------------------------------------- pods that are not there any more
 
 
-async def test_the_pod_with_that_name_is_another_pod_now(
+async def test_replacement_with_the_same_name_is_not_evicted(
     server: FakeApiServer, evictions: FakeEvictions, api: ApiClient
 ) -> None:
     """When web-0 of n1 was replaced by a web-0 on n2, the drain of n1 should be over, and the new pod left alone."""

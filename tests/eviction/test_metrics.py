@@ -12,7 +12,7 @@ from .test_budgets import budget
 from .test_budgets import pod as labelled
 
 
-async def test_what_a_pass_leaves_in_the_registry() -> None:
+async def test_passes_are_recorded_without_node_or_pod_labels() -> None:
     """When passes are made, outcomes, waits, blocks, durations and resumes should be counted, without any name."""
     clock, registry = Clock(), CollectorRegistry()
     throttle = EvictionThrottle(30, clock=clock)
@@ -50,8 +50,8 @@ async def test_what_a_pass_leaves_in_the_registry() -> None:
     assert not any("node" in name or "web" in name for name in names)
 
 
-async def test_an_overload_is_counted_as_what_it_is() -> None:
-    """When the server is overloaded, it should be seen as such, request and wait."""
+async def test_overload_has_its_own_labels() -> None:
+    """When the server is overloaded, it should label both the request and the throttled pass as an overload."""
     registry, throttle = CollectorRegistry(), EvictionThrottle(30, clock=Clock())
     metrics = EvictionMetrics(registry, throttle=throttle)
     api = FakeApi({"a": OVERLOAD})
@@ -71,7 +71,7 @@ def test_releases_without_a_resume_do_not_pile_up() -> None:
     assert len(metrics._released) <= 602
 
 
-def test_two_on_one_registry_are_refused() -> None:
+def test_duplicate_registration_is_rejected() -> None:
     """When a registry has the metrics already, it should say so."""
     registry, throttle = CollectorRegistry(), EvictionThrottle()
     EvictionMetrics(registry, throttle=throttle)

@@ -18,7 +18,7 @@ from .evicting import Clock
 START = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def test_delays_run_while_the_pass_runs() -> None:
+def test_elapsed_time_is_subtracted_from_delays() -> None:
     """When a pass takes 20 s after a delay of 30 s was reported, it should have 10 s left, and none after 40 s."""
     clock = Clock()
     results = PassResults(clock=clock)
@@ -78,7 +78,7 @@ def test_a_deadline_that_passes_during_the_pass_is_noticed_at_once(by: str) -> N
     assert one_pass(report_at=1, lasts=1) == Requeue.after(5)
 
 
-def test_a_pass_within_a_pass_hands_its_deadline_on() -> None:
+def test_nested_results_keep_their_deadline() -> None:
     """When the results of a pool are reported to those of the cluster, the cluster's floor should not delay the pool's deadline."""
     clock = Clock()
     cluster, pool = PassResults(floor=5, clock=clock), PassResults(clock=clock)
@@ -87,8 +87,8 @@ def test_a_pass_within_a_pass_hands_its_deadline_on() -> None:
     assert cluster.requeue == Requeue.after(3)
 
 
-def test_what_raised_is_tried_again() -> None:
-    """When every part raises before it reports, the next pass should come all the same, and not after a deadline."""
+def test_failed_part_is_requeued() -> None:
+    """When a part raises before it reports, it should be requeued, no later than its deadline."""
     clock = Clock()
     results = PassResults(clock=clock)
     with results.collect("a"):
@@ -99,7 +99,7 @@ def test_what_raised_is_tried_again() -> None:
     assert (results.requeue, results.source) == (Requeue.after(10), "b")
 
 
-def test_after_its_deadline_an_error_is_no_emergency() -> None:
+def test_errors_after_the_deadline_cause_no_hot_loop() -> None:
     """When a part goes on raising after its deadline, the pass that notices the deadline should come at once, the others not."""
     clock = Clock()
     deadline = Deadline.since(START, 10, now=START, clock=clock)
@@ -114,7 +114,7 @@ def test_after_its_deadline_an_error_is_no_emergency() -> None:
     assert [failing_pass(), failing_pass()] == [Requeue.NOW, Requeue.after(30)]
 
 
-def test_an_exception_hides_nobodys_interval() -> None:
+def test_exception_keeps_all_reported_requeues() -> None:
     """When one part of the pass raises, the others' delays should count, and so should its own from before."""
     results = PassResults(clock=Clock())
     with results.collect("a") as report:
@@ -152,7 +152,7 @@ def test_no_errors_raise_nothing() -> None:
 
 @pytest.mark.parametrize("error", [asyncio.CancelledError, KeyboardInterrupt, SystemExit, GeneratorExit])
 def test_cancellation_is_never_swallowed(error: type[BaseException]) -> None:
-    """When the task is cancelled inside a part, it should go on being cancelled, and what it reported be kept all the same."""
+    """When the task is cancelled inside a part, it should go on being cancelled, and what it reported be kept anyway."""
     results = PassResults(clock=Clock())
 
     def part() -> None:
@@ -196,7 +196,7 @@ async def test_a_cancelled_pass_ends() -> None:
     ],
 )
 @pytest.mark.parametrize("by", ["add", "report"])
-def test_bounds(
+def test_floor_and_ceiling_never_delay_a_deadline(
     wanted: Requeue, floor: float, ceiling: float | None, left: float | None, expected: Requeue, by: str
 ) -> None:
     """When there are bounds, a floor should hold, except that it never pushes past a running deadline; after an expired
@@ -217,8 +217,8 @@ def test_bounds(
 
 
 @pytest.mark.parametrize("bounds", [{"floor": -1}, {"floor": math.nan}, {"ceiling": True}, {"floor": 5, "ceiling": 2}])
-def test_bad_bounds_are_named(bounds: dict[str, Any]) -> None:
-    """When a bound makes no sense, it should be refused by name."""
+def test_invalid_bounds_are_rejected(bounds: dict[str, Any]) -> None:
+    """When a bound is invalid, it should be rejected with an error that names it."""
     with pytest.raises(ValueError, match=r"floor|ceiling"):
         PassResults(**bounds)
 

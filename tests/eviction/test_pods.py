@@ -58,8 +58,12 @@ PODS: dict[str, tuple[dict[str, Any], dict[str, bool], bool | str]] = {
 
 @pytest.mark.parametrize(("body", "options", "expected"), PODS.values(), ids=PODS)
 @pytest.mark.parametrize("form", ["dict", "informer's object"])
-def test_as_kubectl_decides(body: dict[str, Any], options: dict[str, bool], expected: bool | str, form: str) -> None:
-    """When a pod would not come back, or not with its data, it should be refused; what cannot be drained is left out."""
+def test_pods_are_selected_as_in_kubectl(
+    body: dict[str, Any], options: dict[str, bool], expected: bool | str, form: str
+) -> None:
+    """When an eviction would lose a pod or its data, it should raise unless allowed, and skip DaemonSet and static
+    pods.
+    """
     given = body if form == "dict" else KubeObject.parse(json.dumps(body).encode())
     if isinstance(expected, str):
         with pytest.raises(ValueError, match=expected):
@@ -68,7 +72,7 @@ def test_as_kubectl_decides(body: dict[str, Any], options: dict[str, bool], expe
         assert [ref.name for ref in pods_to_evict([given], **options)] == (["a"] if expected else [])
 
 
-def test_a_clients_models() -> None:
+def test_client_models_are_selected_like_dicts() -> None:
     """When the pods come from a client, they should be treated the same."""
     owner = V1OwnerReference(api_version="apps/v1", kind="ReplicaSet", name="x", uid="x", controller=True)
     meta = V1ObjectMeta(name="a", namespace="shop", uid="u", owner_references=[owner])
@@ -79,8 +83,8 @@ def test_a_clients_models() -> None:
         pods_to_evict([V1Pod(metadata=meta, spec=V1PodSpec(containers=[], volumes=[volume]), status=status)])
 
 
-def test_references_are_not_enough() -> None:
-    """When only references are left of the pods, it should say that they do not tell what it needs."""
+def test_pod_refs_are_rejected() -> None:
+    """When a PodRef is passed, it should raise, because a PodRef has no owner references."""
     with pytest.raises(TypeError, match="shop/a, which does not record the pod's controller"):
         pods_to_evict([PodRef(name="a", namespace="shop", uid="u")])
 

@@ -33,16 +33,16 @@ REQUEUES = st.one_of(st.none(), st.just(Requeue.DONE), st.just(Requeue.NOW), st.
         (timedelta(seconds=-5), 0.0),
     ],
 )
-def test_after(delay: Any, expected: float) -> None:
-    """When a delay is positive it should stay what it is; at zero or below the moment has come, and is not forgotten."""
+def test_non_positive_delay_means_now(delay: Any, expected: float) -> None:
+    """When a delay is positive, it should be kept, and otherwise become `Requeue.NOW`."""
     assert Requeue.after(delay).delay == expected
     assert (Requeue.after(delay) == Requeue.NOW) is (expected == 0)
     assert Requeue.after(delay) != Requeue.DONE
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, "5", "", True, False, None, b"1", [], 10**400])
-def test_what_is_no_delay_is_refused(value: Any) -> None:
-    """When something is no finite number of seconds, it should be refused loudly, wherever it comes in."""
+def test_invalid_delay_is_rejected(value: Any) -> None:
+    """When a delay is not a finite number, it should raise a ValueError in every constructor."""
     with pytest.raises(ValueError, match="finite number of seconds"):
         Requeue.after(value)
     with pytest.raises(ValueError, match="finite number of seconds"):
@@ -62,13 +62,13 @@ def test_what_is_no_delay_is_refused(value: Any) -> None:
         (-1, False, Requeue.NOW),
     ],
 )
-def test_controller_runtimes_reading(requeue_after: float, requeue: bool, expected: Requeue) -> None:
-    """When a controller-runtime Result comes in, zero should mean none; a passed moment is not lost as it is there."""
+def test_from_result_follows_controller_runtime(requeue_after: float, requeue: bool, expected: Requeue) -> None:
+    """When a controller-runtime Result is converted, it should treat zero as unset and a negative delay as now."""
     assert Requeue.from_result(requeue_after=requeue_after, requeue=requeue) == expected
 
 
 def test_requeues_have_no_order_and_no_negative_delay() -> None:
-    """When they are sorted or built by hand, None and 0 should not end up compared."""
+    """When requeues are ordered or a delay is negative, it should raise."""
     with pytest.raises(TypeError):
         Requeue.NOW < Requeue.DONE  # type: ignore[operator]  # noqa: B015 - the mistake under test
     with pytest.raises(ValueError, match="at least 0"):
@@ -88,7 +88,7 @@ def test_soonest_does_not_depend_on_order(items: list[Requeue | None], rng: Any)
     assert expected.delay == (min(delays) if delays else None)
 
 
-def test_all_permutations_of_six_results() -> None:
+def test_requeue_and_source_do_not_depend_on_order() -> None:
     """When six results come in each of their 720 orders, the answer and who is named for it should be the same."""
     requeues = {"a": Requeue.after(30), "b": Requeue.after(2), "c": Requeue.after(2), "d": None, "e": Requeue.DONE, "f": Requeue.after(9)}  # fmt: skip
     seen = set()
@@ -112,7 +112,7 @@ def test_nothing_wanted_is_done(items: tuple[Requeue | None, ...]) -> None:
 
 @pytest.mark.parametrize("value", [30, "x", 0])
 def test_numbers_are_not_taken_for_requeues(value: Any) -> None:
-    """When a bare number is passed, it should be refused: whether 0 means now or never cannot be guessed."""
+    """When a bare number is passed, it should be rejected: whether 0 means now or never cannot be guessed."""
     with pytest.raises(TypeError, match=r"Requeue\.after"):
         soonest(Requeue.NOW, value)
     with pytest.raises(TypeError, match=r"Requeue\.after"):

@@ -43,8 +43,8 @@ def refusal(kind: RefusalKind, retry_after: float | None = None) -> Refusal:
 # ---------------------------------------------------------------- one key
 
 
-def test_a_late_release_forgets_nothing(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a key is released just after its wait, its next refusal should count from the first."""
+def test_late_release_keeps_the_blocked_time(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a key is released just after its wait, its next rejection should count from the first."""
     block(throttle, "n1")
     clock.advance(30.001)
     throttle.release("n1", min_gap=0)
@@ -53,7 +53,7 @@ def test_a_late_release_forgets_nothing(throttle: EvictionThrottle, clock: Clock
 
 
 def test_a_refused_key_is_denied_for_one_interval(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt was refused, it should deny the key until the interval has passed, and say when that is."""
+    """When an attempt was rejected, it should deny the key until the interval has passed, and say when that is."""
     block(throttle, "n1")
     clock.advance(29.9)
     answer = denied(throttle, "n1")
@@ -83,7 +83,7 @@ def test_many_small_steps_do_not_miss_the_interval_by_rounding(start: float) -> 
 
 
 def test_success_clears_the_key(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When an attempt succeeds after refusals, it should forget them: time, text and count."""
+    """When an attempt succeeds after rejections, it should forget them: time, text and count."""
     block(throttle, "n1")
     clock.advance(30)
     with take(throttle, "n1") as permit:
@@ -103,8 +103,8 @@ def test_other_keys_are_not_slowed(throttle: EvictionThrottle) -> None:
 
 
 @pytest.mark.parametrize("first", ["refused", "succeeded"])
-def test_a_refusal_is_sticky_within_its_permit(throttle: EvictionThrottle, first: str) -> None:
-    """When one pod of a batch is refused and another is not, it should arm the key in either order."""
+def test_rejection_overrides_success_within_a_permit(throttle: EvictionThrottle, first: str) -> None:
+    """When a permit reports a rejection and a success in either order, it should delay the key."""
     with take(throttle, "n1") as permit:
         answers: list[Callable[[], None]] = [lambda: permit.refused(BLOCKED), permit.succeeded]
         for answer in answers if first == "refused" else reversed(answers):
@@ -113,8 +113,8 @@ def test_a_refusal_is_sticky_within_its_permit(throttle: EvictionThrottle, first
 
 
 @pytest.mark.parametrize("error", [None, RuntimeError, asyncio.CancelledError, KeyboardInterrupt])
-def test_an_unknown_outcome_stays_armed(throttle: EvictionThrottle, error: type[BaseException] | None) -> None:
-    """When a permit is left unanswered, by an exception or by cancellation, it should stay armed for an interval."""
+def test_unreported_outcome_delays_the_key(throttle: EvictionThrottle, error: type[BaseException] | None) -> None:
+    """When a permit's block ends without a report, it should delay the key for one interval."""
 
     def leave() -> None:
         with take(throttle, "n1"):
@@ -129,8 +129,8 @@ def test_an_unknown_outcome_stays_armed(throttle: EvictionThrottle, error: type[
     assert denied(throttle, "n1").retry_in == 30
 
 
-def test_an_exception_after_success_arms_the_key(throttle: EvictionThrottle) -> None:
-    """When the batch fails after it had called itself a success, it should believe the exception."""
+def test_exception_after_success_delays_the_key(throttle: EvictionThrottle) -> None:
+    """When the block raises after `succeeded`, it should delay the key."""
 
     def attempt() -> None:
         with take(throttle, "n1") as permit:
@@ -142,10 +142,8 @@ def test_an_exception_after_success_arms_the_key(throttle: EvictionThrottle) -> 
     assert denied(throttle, "n1").reason == "interval"
 
 
-def test_the_refusal_is_remembered_on_gated_passes_and_during_the_next_attempt(
-    throttle: EvictionThrottle, clock: Clock
-) -> None:
-    """When a condition is built between attempts or while one is in flight, it should still know the last refusal."""
+def test_last_rejection_stays_visible_between_attempts(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When a condition is built between attempts or while one is in flight, it should still know the last rejection."""
     block(throttle, "n1")
     seen = []
     for _ in range(20):
@@ -165,7 +163,7 @@ def test_the_refusal_is_remembered_on_gated_passes_and_during_the_next_attempt(
 def test_how_long_a_key_has_been_blocked_counts_from_the_first_refusal(
     throttle: EvictionThrottle, clock: Clock
 ) -> None:
-    """When attempts are refused in a row, it should tell the time since the first of them."""
+    """When attempts are rejected in a row, it should tell the time since the first of them."""
     for _ in range(3):
         block(throttle, "n1")
         clock.advance(30)
@@ -199,7 +197,7 @@ def test_a_new_process_tries_at_once(throttle: EvictionThrottle, clock: Clock) -
 
 @pytest.mark.parametrize("interval", [30, 0])
 def test_a_permit_says_when_to_come_back(clock: Clock, interval: float) -> None:
-    """When an attempt ends, its permit should say when the next one is due: never after a success, else never "never"."""
+    """When an attempt ends, it should return DONE after a success, and otherwise the remaining delay."""
     throttle = EvictionThrottle(interval, clock=clock)
     expected = Requeue.after(30 if interval else 1)
     with take(throttle, "n1") as permit:
@@ -277,8 +275,8 @@ def test_a_reservation_expires(throttle: EvictionThrottle, clock: Clock) -> None
     take(throttle, "n1")
 
 
-def test_an_expired_reservation_still_was_an_attempt(clock: Clock) -> None:
-    """When the interval is longer than a reservation lives, it should count from the attempt without an answer."""
+def test_expired_permit_counts_as_an_attempt(clock: Clock) -> None:
+    """When a permit expires without a report, it should count the interval from when the permit was issued."""
     throttle = EvictionThrottle(300, clock=clock)
     take(throttle, "n1")
     clock.advance(200)
@@ -308,8 +306,8 @@ def test_a_late_refusal_changes_nothing(throttle: EvictionThrottle, clock: Clock
         assert after.retry_in <= before.retry_in
 
 
-def test_a_late_answer_of_a_forgotten_key_does_not_bring_it_back(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a key was forgotten after its reservation expired, it should let the late answer go nowhere."""
+def test_late_report_does_not_restore_a_forgotten_key(throttle: EvictionThrottle, clock: Clock) -> None:
+    """When an expired permit reports on a forgotten key, it should ignore the report."""
     late = take(throttle, "n1")
     clock.advance(120)
     throttle.forget("n1")
@@ -318,8 +316,10 @@ def test_a_late_answer_of_a_forgotten_key_does_not_bring_it_back(throttle: Evict
     assert throttle.snapshot() == []
 
 
-def test_a_permit_may_take_its_success_back_but_not_after_another_permit(throttle: EvictionThrottle) -> None:
-    """When a permit reports a refusal after its success, it should count only if no other permit was given out meanwhile."""
+def test_late_rejection_counts_only_for_the_newest_permit(throttle: EvictionThrottle) -> None:
+    """When a permit reports a rejection after its success, it should count only if no other permit was given out
+    meanwhile.
+    """
     first = take(throttle, "n1")
     first.succeeded()
     second = take(throttle, "n1")
@@ -333,7 +333,7 @@ def test_a_permit_may_take_its_success_back_but_not_after_another_permit(throttl
 # ---------------------------------------------------------------- pruning
 
 
-def test_prune_forgets_who_left(throttle: EvictionThrottle) -> None:
+def test_prune_drops_unlisted_keys(throttle: EvictionThrottle) -> None:
     """When a node left the cluster, it should be forgotten, and tried at once when it is back."""
     block(throttle, "n1")
     block(throttle, "n2")
@@ -347,7 +347,7 @@ PRUNE_STEPS = ("mark", "list", "acquire", "refuse", "prune")
 
 @pytest.mark.parametrize("order", [o for o in itertools.permutations(PRUNE_STEPS) if o.index("mark") < o.index("list") < o.index("prune") and o.index("acquire") < o.index("refuse")], ids="-".join)  # fmt: skip
 @pytest.mark.parametrize("known", [True, False], ids=["known before", "new"])
-def test_prune_and_record_in_every_interleaving(clock: Clock, order: tuple[str, ...], known: bool) -> None:
+def test_prune_keeps_new_keys_in_every_interleaving(clock: Clock, order: tuple[str, ...], known: bool) -> None:
     """When a node appears while the list is being made, it should never lose its entry; one that left never returns."""
     throttle = EvictionThrottle(30, clock=clock)
     block(throttle, "left")
@@ -389,7 +389,7 @@ def test_prune_and_forget_spare_what_is_in_flight(throttle: EvictionThrottle) ->
 
 
 @pytest.mark.parametrize("live", [None, "n1", 5, iter(["n1"])])
-def test_prune_refuses_what_is_no_collection(throttle: EvictionThrottle, live: Any) -> None:
+def test_prune_rejects_a_non_collection(throttle: EvictionThrottle, live: Any) -> None:
     """When the listing failed and there is no list, it should say so instead of forgetting every key."""
     block(throttle, "n1")
     with pytest.raises(TypeError, match="collection of keys"):
@@ -563,8 +563,10 @@ def test_a_clock_that_runs_backwards_denies_no_longer_than_one_interval(
         f"{value.kind}, retry after {value.retry_after}, {value.status}" if isinstance(value, Refusal) else str(value)
     ),
 )
-def test_each_kind_has_its_pace(throttle: EvictionThrottle, refused: Refusal, wait: float, reason: str) -> None:
-    """When an attempt is refused, it should wait as long as the kind asks for, and never less than the server does."""
+def test_each_rejection_kind_has_its_delay(
+    throttle: EvictionThrottle, refused: Refusal, wait: float, reason: str
+) -> None:
+    """When an attempt is rejected, it should wait as long as the kind asks for, and never less than the server does."""
     block(throttle, "n1", refused)
     answer = denied(throttle, "n1")
     assert (answer.retry_in, answer.reason) == (wait, reason)
@@ -572,7 +574,7 @@ def test_each_kind_has_its_pace(throttle: EvictionThrottle, refused: Refusal, wa
 
 
 @pytest.mark.parametrize("kind", [RefusalKind.GONE, RefusalKind.REPLACED])
-def test_a_pod_that_is_gone_does_not_arm(throttle: EvictionThrottle, kind: RefusalKind) -> None:
+def test_deleted_pod_does_not_delay_the_key(throttle: EvictionThrottle, kind: RefusalKind) -> None:
     """When the pod turned out to be gone or replaced, it should be a success."""
     block(throttle, "n1", refusal(kind))
     assert throttle.acquire("n1")
@@ -599,7 +601,7 @@ def test_a_pod_that_is_gone_does_not_reset_the_backoff(clock) -> None:
         clock.advance(delay)
 
 
-def test_only_pods_that_are_gone(throttle) -> None:
+def test_attempt_with_only_deleted_pods_succeeds(throttle) -> None:
     """When an attempt reports only missing pods, it should succeed when its block ends, or at once without a block."""
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -610,7 +612,7 @@ def test_only_pods_that_are_gone(throttle) -> None:
     assert (permit.requeue, throttle.peek("n1")) == (Requeue.DONE, None)
 
 
-def test_an_exception_after_a_pod_that_is_gone(throttle) -> None:
+def test_exception_after_a_deleted_pod_delays_the_key(throttle) -> None:
     """When a block raises after it has reported a missing pod, the key should wait for an interval."""
     with contextlib.suppress(ZeroDivisionError), take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.GONE))
@@ -618,7 +620,7 @@ def test_an_exception_after_a_pod_that_is_gone(throttle) -> None:
     assert permit.requeue == denied(throttle, "n1").requeue == Requeue.after(30)
 
 
-def test_transient_trouble_waits_longer_each_time_up_to_the_interval(throttle: EvictionThrottle, clock: Clock) -> None:
+def test_transient_errors_back_off_up_to_the_interval(throttle: EvictionThrottle, clock: Clock) -> None:
     """When the server keeps failing, it should double the wait, and stop at the interval."""
     waits = []
     for _ in range(7):
@@ -629,8 +631,8 @@ def test_transient_trouble_waits_longer_each_time_up_to_the_interval(throttle: E
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_what_only_a_person_can_end_does_not_slow_its_siblings(throttle: EvictionThrottle, order: int) -> None:
-    """When one pod of a node is misconfigured and another waits for its budget, it should come back for the other."""
+def test_permanent_rejection_does_not_delay_temporary_ones(throttle: EvictionThrottle, order: int) -> None:
+    """When one pod of a node is misconfigured and another waits for its PDB, it should come back for the other."""
     with take(throttle, "n1") as permit:
         for kind in [RefusalKind.SEVERAL_BUDGETS, RefusalKind.BUDGET][::order]:
             permit.refused(refusal(kind))
@@ -641,15 +643,15 @@ def test_what_only_a_person_can_end_does_not_slow_its_siblings(throttle: Evictio
 
 
 def test_the_longest_wait_of_a_batch_counts(throttle: EvictionThrottle) -> None:
-    """When the pods of a batch are refused differently, it should respect the one that asks for most."""
+    """When the pods of a batch are rejected differently, it should respect the one that asks for most."""
     with take(throttle, "n1") as permit:
         permit.refused(refusal(RefusalKind.BUDGET, 120))
         permit.refused(refusal(RefusalKind.BUDGET_NOT_OBSERVED, 4))
     assert denied(throttle, "n1").retry_in == 120
 
 
-def test_growth_and_jitter(clock: Clock) -> None:
-    """When asked to grow, it should multiply the interval per refusal, stop at the maximum, and only add jitter."""
+def test_backoff_grows_to_its_cap_and_adds_jitter(clock: Clock) -> None:
+    """When asked to grow, it should multiply the interval per rejection, stop at the maximum, and only add jitter."""
     throttle = EvictionThrottle(10, factor=3, max_interval=50, jitter=0.5, clock=clock, rng=lambda: 1.0)
     waits = []
     for _ in range(4):
@@ -678,7 +680,7 @@ def test_the_largest_factor_is_accepted(clock) -> None:
 # ---------------------------------------------------------------- overload
 
 
-def test_an_overload_gates_every_key(throttle: EvictionThrottle, clock: Clock) -> None:
+def test_overload_pauses_every_key(throttle: EvictionThrottle, clock: Clock) -> None:
     """When the server is overloaded, it should hold every key back until the time it named."""
     block(throttle, "n1", refusal(RefusalKind.OVERLOADED, 5))
     answer = denied(throttle, "n2")
@@ -706,7 +708,7 @@ def test_an_overload_without_a_time_waits_one_second_doubling_to_thirty(
     assert denied(throttle, "other").retry_in == 1
 
 
-def test_twenty_answers_of_one_burst_are_one_overload(throttle: EvictionThrottle, clock: Clock) -> None:
+def test_concurrent_overload_responses_count_once(throttle: EvictionThrottle, clock: Clock) -> None:
     """When all calls in flight meet the same overload, it should not take each for an escalation."""
     permits = [take(throttle, number) for number in range(20)]
     for permit in permits:
@@ -715,7 +717,7 @@ def test_twenty_answers_of_one_burst_are_one_overload(throttle: EvictionThrottle
 
 
 def test_an_overload_does_not_hide_the_remembered_refusal(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When a blocked key is held back by an overload, it should still tell its own refusal, or the condition flaps."""
+    """When a blocked key is held back by an overload, it should still tell its own rejection, or the condition flaps."""
     block(throttle, "n1")
     clock.advance(29)
     block(throttle, "n2", refusal(RefusalKind.OVERLOADED, 20))
@@ -764,7 +766,7 @@ def test_an_equally_long_delay_keeps_the_first_reason(throttle, kind) -> None:
 
 
 def test_release_allows_the_next_attempt_after_the_gap(throttle: EvictionThrottle, clock: Clock) -> None:
-    """When the reason to wait is gone, it should shorten the wait, though not below the gap since the refusal."""
+    """When the reason to wait is gone, it should shorten the wait, though not below the gap since the rejection."""
     block(throttle, "n1")
     throttle.release("n1")
     assert denied(throttle, "n1").retry_in == 1
@@ -782,7 +784,7 @@ def test_release_never_lengthens(throttle: EvictionThrottle, clock: Clock) -> No
 
 @pytest.mark.parametrize("refused", [refusal(RefusalKind.BUDGET, 60), refusal(RefusalKind.OVERLOADED, 60)])
 def test_release_does_not_overrule_the_server(throttle: EvictionThrottle, clock: Clock, refused: Refusal) -> None:
-    """When the server itself asked for the wait, it should not be cut short by a change of the budget."""
+    """When the server itself asked for the wait, it should not be cut short by a change of the PDB."""
     block(throttle, "n1", refused)
     clock.advance(10)
     throttle.release("n1")
@@ -833,13 +835,13 @@ def test_interval_zero_is_off(clock: Clock) -> None:
 
 @pytest.mark.parametrize("value", [-1, -0.001, math.nan, math.inf, -math.inf, True, False, "30", None, 10**400])
 @pytest.mark.parametrize("name", ["interval", "factor", "max_interval", "jitter"])
-def test_bad_figures_are_refused_by_name(name: str, value: Any) -> None:
-    """When a parameter makes no sense, it should be refused at construction, by name."""
+def test_invalid_numbers_are_rejected_by_name(name: str, value: Any) -> None:
+    """When a parameter is invalid, it should be rejected at construction, by name."""
     with pytest.raises(ValueError, match=name):
         EvictionThrottle(**{name: value})
 
 
-def test_the_default_is_safe() -> None:
+def test_default_interval_is_30_seconds() -> None:
     """When nothing is configured, it should throttle: a zero default has made whole fleets hot-loop."""
     throttle = EvictionThrottle()
     block(throttle, "n1")
@@ -847,7 +849,7 @@ def test_the_default_is_safe() -> None:
 
 
 def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
-    """When something else than a refusal or a key is given, it should say what it wants, and go on working."""
+    """When an argument is invalid, it should raise an error that explains it, and keep working."""
     with pytest.raises(TypeError, match="classify_refusal"):
         take(throttle, "n1").refused(ValueError("429"))  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(TypeError, match="unhashable"):

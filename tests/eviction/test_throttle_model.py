@@ -201,8 +201,9 @@ class Hammer:
 
 @pytest.mark.long
 def test_eight_threads_keep_every_invariant() -> None:
-    """When eight threads acquire, answer, prune, forget and release at once, no key should ever have two holders, and no
-    refused key should be tried again before its interval has passed. EVICTION_HAMMER_SECONDS makes it longer."""
+    """When eight threads acquire, answer, prune, forget and release at once, no key should ever have two holders, and
+    no rejected key should be tried again before its interval has passed. EVICTION_HAMMER_SECONDS makes it longer.
+    """
     hammer = Hammer()
     threads = [threading.Thread(target=hammer.work, args=(seed,), name=f"t{seed}") for seed in range(8)]
     for thread in threads:
@@ -221,8 +222,8 @@ def test_eight_threads_keep_every_invariant() -> None:
     assert all(hammer.throttle._entries[entry.key] is entry for entry in alive)
 
 
-def test_a_broken_throttle_would_be_found() -> None:
-    """When a throttle forgets its check, the hammer should notice: it is no test that cannot fail."""
+def test_stress_test_detects_a_broken_throttle() -> None:
+    """When a throttle ignores its interval, it should be detected by the stress test."""
 
     class Leaky(EvictionThrottle):
         def acquire(self, key: object, /) -> Permit | Denied:
@@ -238,8 +239,8 @@ def test_a_broken_throttle_would_be_found() -> None:
 
 
 @pytest.mark.parametrize("kind", list(RefusalKind))
-def test_every_kind_is_paced(kind: RefusalKind) -> None:
-    """When a new kind of refusal is added, it should not be forgotten by the pacing."""
+def test_every_blocking_kind_delays_the_key(kind: RefusalKind) -> None:
+    """When any kind except GONE or REPLACED is reported, it should delay the key."""
     clock = Clock()
     throttle = EvictionThrottle(30, clock=clock)
     with throttle.acquire("n1") as permit:  # type: ignore[union-attr]  # a fresh throttle allows

@@ -177,8 +177,9 @@ OTHERS_PROBE = Scenario(
 @example(WATCH_DIES_AFTER_UPDATE)
 @example(OTHERS_PROBE)
 def test_no_wake_up_is_lost(scene: Scenario) -> None:
-    """When drains run under any of this, each deadline should be noticed by a pass that starts at once, nothing be sent after it, and no pod wait longer
-    than one interval although its budget has room. On top comes the time that passes take; each error costs up to one interval."""
+    """When drains meet errors, latency and a dead PDB watch, it should notice each deadline on time, send nothing after
+    it, and evict each allowed pod within one interval, plus the time for passes and errors.
+    """
 
     async def drain() -> Operator:
         operator = Operator(scene)

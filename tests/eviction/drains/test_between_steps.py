@@ -374,7 +374,9 @@ async def test_pod_event_after_an_uncordon_wakes_the_node(server: Simulation, ap
 
 
 async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When a node's drain begins after an eviction elsewhere, its own replica should not pass for the replacement."""
+    """When a node's drain begins after an eviction elsewhere, its own replica should not be mistaken for the
+    replacement.
+    """
     nodes = server.nodes(2)
     for node in nodes:
         server.pod(node, tolerations=TOLERATES)
@@ -383,7 +385,7 @@ async def test_replica_on_a_later_node_is_not_a_replacement(server: Simulation, 
 
 
 async def test_repaired_replica_is_not_a_replacement(server: Simulation, api: Any) -> None:
-    """When an undecodable replica is repaired after an eviction, it should not pass for the replacement."""
+    """When an undecodable replica is repaired after an eviction, it should not be mistaken for the replacement."""
     server.pod(*server.nodes(1), stops_after=9, tolerations=TOLERATES)
     name = server.pod("n0", tolerations=TOLERATES)
     intact = server.get(PODS, name)

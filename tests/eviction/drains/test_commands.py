@@ -96,7 +96,7 @@ async def test_on_cordon_is_called_once_per_newly_cordoned_node(server: Simulati
 
 
 async def test_repeated_list_page_is_reported_with_backoff(server: Simulation, api: Any) -> None:
-    """When the list of pods answers with the same page again and again, the drain should say so and back off."""
+    """When the list of pods responds with the same page again and again, the drain should say so and back off."""
     server.nodes(1)
     page = {"kind": "PodList", "metadata": {"resourceVersion": "1", "continue": "again"}, "items": []}
     server.faults.add(match("list", PODS), faults.Answer(200, json.dumps(page)), times=500)
@@ -215,7 +215,7 @@ async def test_timeout_error_names_every_remaining_pod(server: Simulation, api: 
 
 @pytest.mark.parametrize("verb", ["get", "patch", "list", "create"])
 async def test_hanging_request_ends_at_the_timeout(server: Simulation, api: Any, verb: str) -> None:
-    """When a request gets no answer, it should end at the timeout."""
+    """When a request gets no response, it should end at the timeout."""
     server.pod(*server.nodes(1))
     server.faults.add(match(verb), faults.NoAnswer(), times=None)
     assert "time is up" in str(await failing_drain(api, "n0", timeout=12))
@@ -293,7 +293,7 @@ async def test_lossy_evictions_require_their_flags(
 
 
 async def test_invalid_arguments_raise_before_any_request(server: Simulation, api: Any) -> None:
-    """When an argument makes no sense, it should be named before anything is sent."""
+    """When an argument is invalid, it should be named before anything is sent."""
     bad: Any
     for bad in ("", "n0,n1", "node/n0", "n0\n", ["n0", None], None, {"metadata": {"name": "n0"}}):
         with pytest.raises((TypeError, ValueError), match="name"):
@@ -315,7 +315,7 @@ async def test_invalid_arguments_raise_before_any_request(server: Simulation, ap
 async def test_nodes_sharing_a_pdb_finish_in_order(
     budgets: Resource, allowed: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When nodes share a budget, they should be finished one after the other, at its pace and without a refusal."""
+    """When nodes share a PDB, they should be finished one after the other, at its pace and without a rejection."""
     async with Simulation(budgets) as server, server.api_client() as api:
         nodes = server.nodes(6)
         server.budget("web", allowed)
@@ -353,7 +353,7 @@ async def test_blocking_pdb_is_probed_once_per_interval(server: Simulation, api:
 
 @pytest.mark.parametrize("trouble", ["hangs", "fails"])
 async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, trouble: str) -> None:
-    """When the first node of a budget cannot use its turn, the next one should get it within seconds."""
+    """When the first node of a PDB cannot use its turn, the next one should get it within seconds."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     first, *_ = [server.pod(node) for node in nodes * 2]
@@ -364,7 +364,7 @@ async def test_failing_first_node_yields_its_turn(server: Simulation, api: Any, 
 
 
 async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> None:
-    """When two drains share a node and a budget, both should end at the budget's pace."""
+    """When two drains share a node and a PDB, both should end at the PDB's pace."""
     server.budget("web", 1)
     for node in server.nodes(3) * 2:
         server.pod(node)
@@ -374,7 +374,7 @@ async def test_overlapping_drains_both_finish(server: Simulation, api: Any) -> N
 
 @pytest.mark.parametrize("observed", [0, 1])
 async def test_pdb_sync_failure_is_reported_for_each_node(server: Simulation, api: Any, observed: int) -> None:
-    """When the disruption controller fails on a budget, each node that waits for it should name the cause."""
+    """When the disruption controller fails on a PDB, each node that waits for it should name the cause."""
     nodes, cause = server.nodes(2), "jobs.batch does not implement the scale subresource"
     server.budget("web", 0)
     condition = {"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": cause}
@@ -395,7 +395,7 @@ async def test_failing_webhook_gives_a_stable_report(server: Simulation, api: An
 
 
 async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation, api: Any) -> None:
-    """When a starting server refuses the first read of the budgets, the drain should still go at their pace."""
+    """When a starting server rejects the first read of the PDBs, the drain should still go at their pace."""
     server.budget("web", 1)
     for node in server.nodes(1) * 3:
         server.pod(node)
@@ -406,7 +406,7 @@ async def test_one_rejected_pdb_list_does_not_slow_the_drain(server: Simulation,
 
 @pytest.mark.long
 async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
-    """When a closed budget blocks the first nodes, those that share other budgets with them should finish as without it."""
+    """When a PDB blocks the first nodes, it should not delay later nodes that share other PDBs with them."""
 
     async def done_at(*, blocked: bool) -> dict[str, float]:
         async with Simulation() as server, server.api_client() as api:
@@ -423,7 +423,7 @@ async def test_blocked_nodes_do_not_delay_later_nodes() -> None:
 
 
 async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation, api: Any) -> None:
-    """When enough other pods become healthy, an unready one should go at once, though its budget has no headroom."""
+    """When enough other pods become healthy, an unready one should go at once, though its PDB allows no disruption."""
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
     server.budget("web", 0)
@@ -435,7 +435,7 @@ async def test_unready_pod_is_evicted_once_its_pdb_is_healthy(server: Simulation
 
 @pytest.mark.parametrize("way", ["drain", "without reading budgets", "dry run", "evict_node"])
 async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulation, api: Any, way: str) -> None:
-    """When a budget blocks a ready pod and two that are not, only those two should get the advice on `AlwaysAllow`."""
+    """When a PDB blocks a ready pod and two that are not, only those two should get the advice on `AlwaysAllow`."""
     ready, *crashing = [server.pod(node) for node in server.nodes(1) * 3]
     for pod in crashing:
         server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
@@ -456,7 +456,7 @@ async def test_always_allow_is_suggested_only_for_unready_pods(server: Simulatio
 
 
 async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -> None:
-    """When a webhook denies the eviction of a pod that is not ready, no change of a budget should be advised."""
+    """When a webhook denies the eviction of a pod that is not ready, no change of a PDB should be advised."""
     pod = server.pod(*server.nodes(1))
     server.patch(PODS, pod, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
     server.evictions.deny("later")
@@ -464,7 +464,9 @@ async def test_webhook_denial_gets_no_pdb_advice(server: Simulation, api: Any) -
 
 
 async def test_denied_pod_leaves_disruptions_to_others(server: Simulation, api: Any) -> None:
-    """When a webhook refuses one pod of a budget, it should be asked once per interval, and the others use the headroom."""
+    """When a webhook rejects one pod of a PDB, it should be tried once per interval, and the others use the allowed
+    disruptions.
+    """
     nodes = server.nodes(2)
     server.budget("web", 1)
     held, *_ = [server.pod(node) for node in nodes * 3]
@@ -513,7 +515,7 @@ async def test_old_tolerating_pod_seen_late_is_evicted(
 async def test_unreachable_node_leaves_pods_unconfirmed(
     server: Simulation, api: Any, dies_at: int, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a node is or becomes unreachable, its pods should be unconfirmed after their grace period, within their budget."""
+    """When a node is or becomes unreachable, its pods should be unconfirmed after their grace period, within their PDB."""
     server.nodes(1)
     server.budget("web", 1)
     pods = [server.pod("n0", stops_after=None) for _ in range(2)]
@@ -548,7 +550,9 @@ async def test_dry_run_reports_without_changing_anything(server: Simulation, api
 async def test_progress_reports_changes_and_the_log_repeats(
     server: Simulation, api: Any, callback: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When a drain waits, `on_progress` should hear of changes only; without it the log should repeat itself every minute."""
+    """When a drain waits, `on_progress` should receive changes only; without it the log should repeat itself every
+    minute.
+    """
     caplog.set_level(logging.INFO, "eviction")
     server.pod(*server.nodes(1))
     server.budget("web", 0)

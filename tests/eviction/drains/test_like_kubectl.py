@@ -1,4 +1,4 @@
-"""Scenes in which kubectl finishes, or keeps an app alive, or takes a flag, on the virtual clock."""
+"""Drain scenarios and flags that are compared with kubectl, on the virtual clock."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CRITICAL: dict[str, Any] = {"priorityClassName": "system-cluster-critical"}
 
 
 def test_transitions_cover_every_state_and_event() -> None:
-    """When the table is followed, each state should be reached, and each but the last be left again."""
+    """When the transition table is read, it should cover every event, reach every state, and leave all but GONE."""
     assert set(MOVES) == set(Event)
     assert {follows for _, follows in MOVES.values()} == set(State)
     assert {state for ends, _ in MOVES.values() for state in ends} == set(State) - {State.GONE}
@@ -50,7 +50,7 @@ def record_ready_counts(server: Simulation, app: str) -> list[int]:
 async def test_tolerating_pod_that_replaces_nothing_must_leave(
     server: Simulation, api: Any, arrives_at: int, app: str
 ) -> None:
-    """When a tolerating pod replaces none that the drain has evicted, it should have to go, also under a closed budget."""
+    """When a tolerating pod replaces none that the drain has evicted, it should have to go, also under a blocking PDB."""
     server.nodes(1)
     server.patch(NODES, "n0", {"spec": {"unschedulable": True}})
     server.budget(app, 0)
@@ -120,7 +120,7 @@ async def test_uncordoned_finished_node_is_left_alone(server: Simulation, api: A
 
 @pytest.mark.parametrize("may_read_budgets", [True, False])
 async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, api: Any, may_read_budgets: bool) -> None:
-    """When a closed budget is deleted once a critical pod has gone, the drain should finish, after the ordinary pods."""
+    """When a blocking PDB is deleted once a critical pod has gone, the drain should finish, after the ordinary pods."""
     server.budget("engine", 0)
     engine, plugin = server.pod(*server.nodes(1), "engine"), server.pod("n0", "plugin", **CRITICAL)
     client = server.pod("n0", stops_after=7)
@@ -143,7 +143,7 @@ async def test_critical_pod_does_not_wait_for_a_stuck_pdb(server: Simulation, ap
 async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
     server: Simulation, api: Any, options: Any, asked_at: int
 ) -> None:
-    """When another pod waits for a budget that could open, a critical pod should wait, but not for ever."""
+    """When another pod waits for a PDB that can recover, a critical pod should wait, but not for ever."""
     server.budget("web", 1, replaced_after=None)
     for node in server.nodes(1) * 2:
         server.pod(node)
@@ -154,7 +154,7 @@ async def test_critical_pod_waits_a_bounded_time_for_a_pdb(
 
 
 async def test_last_is_strict(server: Simulation, api: Any) -> None:
-    """When a pod is named as last, it should stay beside a closed budget until time is up, though a critical one goes."""
+    """When a pod is named as last, it should stay beside a blocking PDB until time is up, though a critical one goes."""
     server.budget("web", 0)
     server.pod(*server.nodes(1))
     storage, dns = server.pod("n0", "storage", **CRITICAL), server.pod("n0", "dns", **CRITICAL)
@@ -173,7 +173,9 @@ async def test_last_is_strict(server: Simulation, api: Any) -> None:
 async def test_one_replica_stays_ready(
     server: Simulation, api: Any, nodes: int, owner: str, ready_after: int, seconds: int
 ) -> None:
-    """When all replicas of an app without a budget are on drained nodes, the last should wait until a replacement is ready."""
+    """When all replicas of an app without a PDB are on drained nodes, the last should wait until a replacement is
+    ready.
+    """
     names, ready = server.nodes(nodes), record_ready_counts(server, "web")
     for name in names:
         server.pod(name, owner=owner, stops_after=10, moves_to=("spare", ready_after))
@@ -197,7 +199,7 @@ async def test_one_replica_stays_ready(
 async def test_last_replica_is_evicted_without_a_replacement(
     server: Simulation, api: Any, moves_to: Any, options: Any, asked_at: int
 ) -> None:
-    """When no replacement gets ready, the last replica should go all the same, and in time."""
+    """When no replacement gets ready, the last replica should go anyway, and in time."""
     for name in server.nodes(2):
         server.pod(name, stops_after=10, moves_to=moves_to)
     await drain(api, ["n0", "n1"], **options)
@@ -326,7 +328,7 @@ async def test_parallel_limits_drains_but_cordons_all_nodes(server: Simulation, 
 async def test_brief_pdb_overlap_is_retried_quickly(
     server: Simulation, api: Any, seconds: float, may_read_budgets: bool
 ) -> None:
-    """When a pod has two budgets while they are swapped, it should go within a second of the end of that."""
+    """When a pod has two PDBs while they are swapped, it should go within a second of the end of that."""
     server.pod(*server.nodes(1))
     server.budget("web", 1)
     server.create(BUDGETS, budget("old", {"app": "web"}, allowed=0))
@@ -338,7 +340,7 @@ async def test_brief_pdb_overlap_is_retried_quickly(
 
 
 async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, api: Any) -> None:
-    """When a `Drainer` may not read budgets, and one of a pod's two stays closed, it should ask again after 30 s."""
+    """When a `Drainer` may not read PDBs, and one of a pod's two keeps blocking, it should ask again after 30 s."""
     server.pod(*server.nodes(1))
     for name in ("old", "new"):
         server.create(BUDGETS, budget(name, {"app": "web"}, allowed=0))
@@ -353,7 +355,7 @@ async def test_normal_interval_resumes_after_a_pdb_overlap(server: Simulation, a
 
 
 async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
-    """When the 404 is about the budget, the pod should be asked again, and not be taken for gone."""
+    """When the 404 is about the PDB, the pod should be tried again, and not be taken for gone."""
     server.pod(*server.nodes(1))
     status = {
         "kind": "Status",
@@ -369,7 +371,7 @@ async def test_pdb_404_is_retried(server: Simulation, api: Any) -> None:
 async def test_forbidden_pdbs_mean_retries_every_five_seconds(
     server: Simulation, api: Any, obstacle: str, seconds: float
 ) -> None:
-    """When no watch tells when a pod may go, it should be asked every five seconds."""
+    """When no watch tells when a pod may go, it should be tried every five seconds."""
     for node in server.nodes(1) * 4:
         server.pod(node)
     server.forbid(BUDGETS)
@@ -398,7 +400,9 @@ async def test_forbidden_pdbs_mean_retries_every_five_seconds(
 async def test_dry_run_fails_unless_the_pdb_can_allow_eviction(
     server: Simulation, api: Any, state: str, options: Any, failed: bool, seconds: int
 ) -> None:
-    """When a budget is closed, a dry run should fail unless it is known to be able to open; a strict one unless it does."""
+    """When a PDB blocks, it should fail a dry run unless the PDB can recover, and a strict dry run unless it does
+    recover.
+    """
     server.pod(*server.nodes(1))
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, expected=2 if state == "never opens" else 3))
     server.later(8, server.patch, BUDGETS, "web", {"status": {"disruptionsAllowed": 1}})
@@ -428,7 +432,9 @@ async def test_terminating_pod_is_evicted_only_to_shorten_its_grace(
 async def test_disable_eviction_deletes_pods_despite_pdbs(
     server: Simulation, api: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When eviction is disabled, it should delete past a closed budget, by uid, and say so; a dry run should delete nothing."""
+    """When eviction is disabled, it should delete past a blocking PDB, by uid, and say so; a dry run should delete
+    nothing.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     uid = server.get(PODS, pod)["metadata"]["uid"]
@@ -451,7 +457,7 @@ async def test_overdue_terminating_pod_is_skipped(server: Simulation, api: Any) 
 
 @pytest.mark.parametrize("which", [match("get", NODES), match("patch", NODES), EVICTION, match("list", PODS)])
 async def test_timed_out_requests_are_retried(server: Simulation, api: Any, which: Any) -> None:
-    """When two requests get no answer within the limit, they should be repeated."""
+    """When two requests get no response within the limit, they should be repeated."""
     server.pod(*server.nodes(1))
     server.faults.add(which, faults.NoAnswer(), times=2)
     await drain(api, "n0", request_timeout=2, timeout=15)
@@ -528,7 +534,7 @@ async def test_cancelled_drain_reports_evictions_in_flight(server: Simulation, a
 
 
 async def test_last_replica_waits_if_the_list_fails(server: Simulation, api: Any) -> None:
-    """When the look for a replacement fails, the last replica should wait as for one that is starting."""
+    """When listing replacements fails, it should keep the last replica as if a replacement were starting."""
     for name in server.nodes(2):
         server.pod(name)
     server.faults.add(lambda request: "labelSelector" in request.query, INTERNAL_ERROR, times=None)

@@ -38,14 +38,16 @@ from .test_commands import INTERNAL_ERROR, STUCK_PDB_ADVICE, failing_drain, logg
 async def test_drain_waits_for_a_pod_that_a_webhook_orphans(
     server: Simulation, api: Any, webhook: str, selector: str
 ) -> None:
-    """When a webhook strips a pod of labels and owner and deletes it later, it should be asked once and waited for."""
+    """When a webhook strips a pod of labels and owner and deletes it later, it should be tried once and waited for."""
     server.pod(*server.nodes(1), webhook=webhook)
     await drain(api, "n0", pod_selector=selector, timeout=100, retry_interval=30)
     assert (server.elapsed, server.on("n0"), len(server.asked)) == (DELETED_AFTER + 0.5, [], 1)
 
 
 async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> None:
-    """When an accepted eviction has no effect, it should be repeated after an interval, and leave its headroom to others."""
+    """When an accepted eviction has no effect, it should be repeated after an interval, and leave its allowed
+    disruptions to others.
+    """
     server.budget("web", 1)
     first, second = server.pod(*server.nodes(1), webhook="swallows"), server.pod("n0")
     await drain(api, "n0", timeout=100)
@@ -53,7 +55,7 @@ async def test_ignored_eviction_is_repeated(server: Simulation, api: Any) -> Non
 
 
 async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a pod that its budget has refused loses labels and owner, it should need `force` like any such pod."""
+    """When a pod that its PDB has rejected loses labels and owner, it should need `force` like any such pod."""
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(5, lambda: server.edit(pod, labels={}, ownerReferences=[]))
@@ -62,7 +64,9 @@ async def test_orphaned_pod_requires_force(server: Simulation, api: Any) -> None
 
 
 async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, api: Any) -> None:
-    """When a refused pod loses its labels, and its controller lets go of it a moment later, it should need `force` too."""
+    """When a rejected pod loses its labels, and its controller lets go of it a moment later, it should need `force`
+    too.
+    """
     server.budget("web", 0)
     pod = server.pod(*server.nodes(1))
     server.later(0.2, lambda: server.edit(pod, labels={}))
@@ -72,7 +76,7 @@ async def test_relabelled_then_orphaned_pod_requires_force(server: Simulation, a
 
 
 async def test_queued_eviction_of_an_orphaned_pod_is_dropped(server: Simulation, api: Any) -> None:
-    """When a pod loses its controller while its eviction waits for another's answer, that should not be sent."""
+    """When a pod loses its controller while its eviction waits for another's response, that should not be sent."""
     server.budget("web", 2)
     first, second = server.pod(*server.nodes(1)), server.pod("n0")
     server.faults.add(EVICTION, faults.Delay(2))
@@ -113,7 +117,7 @@ async def drain_with_timeout(api: Any, nodes: list[str], timeout: float) -> None
 async def test_migrating_pod_is_tried_once_and_again_when_finished(
     server: Simulation, api: Any, way: Any, webhook: str, apps: str
 ) -> None:
-    """When a refused eviction starts a migration, each pod should be asked once at once, and again when it has finished."""
+    """When a rejected eviction starts a migration, it should try each pod immediately, and again once it has finished."""
     nodes = server.nodes(2)
     for app, node in zip(apps, ["n0", "n0", "n1"], strict=True):
         server.budget(app, 0)
@@ -125,7 +129,7 @@ async def test_migrating_pod_is_tried_once_and_again_when_finished(
 @pytest.mark.parametrize("way", [drain_with_timeout, drain_with_evict_node])
 @pytest.mark.parametrize("homes", [["n0", "n0", "n0"], ["n0", "n1", "n1"]])
 async def test_status_updates_do_not_postpone_probes(server: Simulation, api: Any, way: Any, homes: list[str]) -> None:
-    """When a closed budget's status changes every 20 s, one pod should be asked in each interval, each in its turn."""
+    """When a blocking PDB's status changes every 20 s, one pod should be tried in each interval, each in its turn."""
     nodes = server.nodes(2)
     server.budget("web", 1)
     server.patch(BUDGETS, "web", {"status": {"disruptionsAllowed": 0}})
@@ -143,7 +147,7 @@ async def test_status_updates_do_not_postpone_probes(server: Simulation, api: An
 async def test_fake_blocking_pdb_is_not_stuck_by_default(
     server: Simulation, api: Any, way: Any, options: Any, asked: int
 ) -> None:
-    """When a test makes a closed budget, it should be one that can open, unless it expects no more pods than are healthy."""
+    """When a fake PDB allows no disruption, it should count as stuck only if all its expected pods are healthy."""
     server.create(BUDGETS, budget("web", {"app": "web"}, allowed=0, **options))
     for node in server.nodes(2):
         server.pod(node)
@@ -181,7 +185,7 @@ TRANSIENT_FAULTS = {
 @pytest.mark.long
 @pytest.mark.parametrize("stumble", TRANSIENT_FAULTS)
 async def test_transient_error_keeps_the_node_order(server: Simulation, api: Any, stumble: str) -> None:
-    """When no replacement comes and the first node of the argument stumbles, it should still get all three budgets."""
+    """When the first node meets a transient error, it should still get the only disruption of all three PDBs."""
     nodes = server.nodes(2)
     for app in "abc":
         server.budget(app, 1, replaced_after=None)
@@ -223,7 +227,7 @@ async def test_each_blocked_pod_reports_its_own_reason(server: Simulation, api: 
     ],
 )
 async def test_critical_and_last_pods_are_evicted_last(server: Simulation, api: Any, spec: Any, options: Any) -> None:
-    """When a pod is critical or named as last, it should be asked only when the others are gone, and say so meanwhile."""
+    """When a pod is critical or named as last, it should be tried only when the others are gone, and say so meanwhile."""
     storage, client = server.pod(*server.nodes(1), "storage", **spec), server.pod("n0", stops_after=9)
     reports: list[NodeProgress] = []
     await drain(api, "n0", on_progress=reports.append, **options)
@@ -329,7 +333,7 @@ async def test_failed_attachment_list_is_reported(server: Simulation, api: Any, 
 
 
 async def test_hanging_attachment_list_does_not_delay_evictions(server: Simulation, api: Any) -> None:
-    """When many nodes get no answer about volumes, another node's evictions should go on, and `volume_timeout` hold."""
+    """When many nodes get no response about volumes, another node's evictions should go on, and `volume_timeout` hold."""
     *_, busy = nodes = server.nodes(25)
     server.budget("web", 1)
     for _ in range(2):
@@ -387,7 +391,7 @@ async def test_uncordoned_unreadable_node_is_not_done(server: Simulation, api: A
 async def test_gauge_counts_nodes_and_webhook_denied_pods(
     server: Simulation, api: Any, trouble: str, keys: int
 ) -> None:
-    """When three pods on each of two nodes are refused, the gauge should count nodes, and pods only behind a webhook."""
+    """When three pods on each of two nodes are rejected, the gauge should count nodes, and pods only behind a webhook."""
     for node in server.nodes(2):
         for app in "abc":
             server.pod(node, app)

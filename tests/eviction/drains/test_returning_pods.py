@@ -61,7 +61,9 @@ async def test_replacement_after_a_manual_delete_must_leave(server: Simulation, 
 
 
 async def test_new_pod_of_another_workload_is_evicted(server: Simulation, api: Any) -> None:
-    """When a tolerating pod of another workload arrives after an eviction, it should not pass for the replacement."""
+    """When a tolerating pod of another workload arrives after an eviction, it should not be mistaken for the
+    replacement.
+    """
     server.pod(*server.nodes(1), stops_after=5, tolerations=TOLERATES)
     server.later(1, lambda: server.pod("n0", "debug", tolerations=TOLERATES))
     assert (await drain(api, "n0")).nodes["n0"].evicted == ("default/web-0", "default/debug-1")
