@@ -56,12 +56,14 @@ def msgspec_problems(spec: str) -> list[tuple[Any, ...]]:
         ("7", "spec", "7", "object"),
     ],
 )  # fmt: skip
-def test_msgspec_tells_the_path(spec, path, value, expected):
+def test_msgspec_error_yields_the_field_path(spec, path, value, expected):
+    """When msgspec rejects a field, it should report the path, value and expected type."""
     assert msgspec_problems(spec) == [(path, value, expected)]
 
 
 @pytest.mark.parametrize("raw", [b"{}", b'{"metadata":{}}'])
-def test_field_missing_at_the_top(raw):
+def test_missing_top_level_field_is_reported(raw):
+    """When a required top-level field is absent, it should be reported as missing."""
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(raw, type=Widget)
     (problem,) = problems_of(caught.value, raw)
@@ -79,6 +81,8 @@ def test_msgspec_path_of_a_part_is_not_taken_for_one_of_the_object():
 
 
 def test_unknown_field_has_no_command_since_no_value_would_help():
+    """When msgspec rejects an unknown field, it should report a problem without a path."""
+
     class Strict(msgspec.Struct, forbid_unknown_fields=True):
         a: int = 0
 
@@ -113,12 +117,14 @@ RAW = json.dumps({"spec": {"a": 0, "l": [1, {"x": None}], "m": {"k/1": "v"}, "dr
         ({"loc": (), "msg": "bad", "type": "value_error"}, (), ""),
     ],
 )
-def test_pydantic_tells_the_path(detail, path, value):
+def test_pydantic_error_yields_the_field_path(detail, path, value):
+    """When pydantic rejects a field, it should report the path only if it applies to the object."""
     (problem,) = problems_of(PydanticLike(detail), RAW)
     assert (problem.path, problem.value) == (path, value)
 
 
-def test_pydantic_names_all_at_once():
+def test_each_pydantic_error_becomes_a_problem():
+    """When pydantic rejects several fields, it should report all of them."""
     found = problems_of(
         PydanticLike({"loc": ("spec", "a"), "msg": "x", "type": "t"}, {"loc": ("spec", "l"), "msg": "y", "type": "t"}),
         RAW,
@@ -154,7 +160,8 @@ def noted(error: Exception, **attributes: object) -> Exception:
         (ExceptionGroup("W", [ValueError("no")]), [((), "")]),
     ],
 )  # fmt: skip
-def test_cattrs_tells_the_path(error, found):
+def test_cattrs_error_yields_the_field_path(error, found):
+    """When cattrs rejects a field that the object has, it should report the path and value."""
     assert [(p.path, p.value) for p in problems_of(error, RAW)] == found
 
 
@@ -179,6 +186,7 @@ class Liar(Exception):
     ],
 )
 def test_any_other_exception_is_one_problem_without_a_path(error, reason):
+    """When an exception is from no known decoder, it should become one problem without a path."""
     (problem,) = problems_of(error, RAW)
     assert (problem.path, problem.value, problem.reason) == ((), "", reason)
 
@@ -200,8 +208,8 @@ class Range(msgspec.Struct):
         ('{"1":"a","x":"b"}', dict[int, str], "a key"),
     ],
 )
-def test_no_command_for_a_whole_that_has_good_values(spec, wanted, why):
-    """When it is not known which value of an object is refused, or a key is, no command should replace the object."""
+def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
+    """When a key is invalid or the invalid value is unknown, it should offer no fix command."""
     raw = f'{{"spec":{spec}}}'.encode()
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(raw, type=msgspec.defstruct("Holder", [("spec", wanted)]))

@@ -47,14 +47,14 @@ class Strict(msgspec.Struct, forbid_unknown_fields=True):
         (dict[str, Annotated[int, msgspec.Meta(ge=1)]], {"a": 1, "b": 0}, ("it", (), True)),
     ],
 )
-def test_msgspec(hint, value, expected):
+def test_msgspec_problem_has_only_a_certain_path_and_types(hint, value, expected):
     """When msgspec rejects a value, the problem should have a path and types only as far as they are certain."""
     (problem,) = decoded(struct(hint), {"it": value})
     assert summary(problem) == expected
 
 
 @pytest.mark.parametrize(("value", "expected"), [("a", (("string",), False)), (5, ((), False)), ([1], ((), True))])
-def test_validator_of_msgspec(value, expected):
+def test_error_without_a_type_infers_it_from_the_value(value, expected):
     """When an error names no type, a string should stay a string, and a list should not be replaced as a whole."""
     error = msgspec.ValidationError("too odd - at `$.it`")
     (problem,) = problems_of(error, json.dumps({"it": value}).encode())
@@ -63,7 +63,7 @@ def test_validator_of_msgspec(value, expected):
 
 @pytest.mark.parametrize("again", [False, True])
 @pytest.mark.parametrize("path", ["$.other[...]", "$.other", "$ odd"])
-def test_path_that_the_object_lacks(path, again):
+def test_msgspec_path_outside_the_object_is_dropped(path, again):
     """When the function decoded only a part of the object, the problem should have no path and name no line of code."""
 
     def decode(_: bytes) -> None:
@@ -73,7 +73,7 @@ def test_path_that_the_object_lacks(path, again):
     assert (problem.path, problem.reason) == ((), f"ValidationError: Expected `int`, got `str` - at `{path}`")
 
 
-def test_bug_in_the_function():
+def test_exception_in_decode_names_its_line():
     """When the function raises an ordinary exception, the reason should name its line, if Python code raised it."""
     (problem,) = decoded(lambda raw: json.loads(raw)["size"], {})
     assert problem.reason.startswith("KeyError: 'size' (raised at test_decoder_messages.py:")
@@ -85,7 +85,7 @@ def pydantic_problems(hint: Any, value: Any, **config: Any) -> list[Problem]:
     return decoded(model.model_validate_json, value)
 
 
-def test_pydantic_types():
+def test_pydantic_problem_lists_the_expected_types():
     """When pydantic rejects a value, the problem should have the types of all branches, or of the sized container."""
     field = pytest.importorskip("pydantic").Field(min_length=1)
     assert {summary(one) for one in pydantic_problems(int | bool, {"it": "a"})} == {
@@ -96,13 +96,13 @@ def test_pydantic_types():
     assert {one.path_text for one in pydantic_problems(int | bool, {"it": [1]})} == {"it"}
 
 
-def test_pydantic_names():
+def test_key_rejected_by_pydantic_has_no_fix_command():
     """When pydantic rejects a key and not its value, the problem should have no fix command."""
     assert summary(*pydantic_problems(dict[int, int], {"it": {"a": 1}}))[::2] == ("it.a", True)
     assert summary(*pydantic_problems(int, {"it": 1, "other": 1}, extra="forbid"))[::2] == ("other", True)
 
 
-def test_pydantic_paths_that_the_object_lacks():
+def test_pydantic_path_outside_the_object_is_dropped():
     """When pydantic's location leads nowhere in the object, the problem should have no path."""
     pydantic = pytest.importorskip("pydantic")
     inner = pydantic.create_model("Inner", size=(int, ...))
@@ -135,7 +135,7 @@ def note(**facts: Any) -> Note:
         ([], ("", ())),
     ],
 )
-def test_notes_of_cattrs(notes, expected):
+def test_cattrs_notes_yield_the_stored_key(notes, expected):
     """When cattrs names an attribute or an index, the problem should have that field's path in the object's spelling."""
     error = ValueError("invalid")
     error.__notes__ = notes

@@ -173,8 +173,8 @@ def spoilt(value: Any, path: Path, bad: Any) -> Any:
 
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_generated(library: str) -> None:
-    """When an object is made for a class, each value should arrive, and with one of them spoilt, just that field be named."""
+def test_random_models_read_valid_objects_and_report_invalid_fields(library: str) -> None:
+    """When a random object is read, it should yield every value, or report exactly the corrupted field."""
     named = 0
     for seed in range(25):
         rng = random.Random(f"{library} {seed}")

@@ -24,8 +24,8 @@ DURATIONS = json.loads((DATA / "go_duration_table.json").read_text())
 QUANTITIES = json.loads((DATA / "server_formats.json").read_text())["quantity"]
 
 
-def test_durations_of_go() -> None:
-    """When Go has read a text, `Duration` should have the same value to the microsecond, or refuse it too."""
+def test_duration_parsing_matches_go() -> None:
+    """When a duration string is parsed, it should be accepted or rejected as in Go, with the same value."""
     for row in DURATIONS:
         if row["ok"]:
             assert Duration.parse(row["input"]) // timedelta(microseconds=1) == int(Fraction(row["ns"], 1000)), row
@@ -35,18 +35,18 @@ def test_durations_of_go() -> None:
 
 
 @pytest.mark.parametrize("text", ["0s", "1µs", "1.5ms", "999ms", "1s", "1.000001s", "10m0s", "1h0m0s", "-48h30m0.5s"])
-def test_text_of_a_duration(text: str) -> None:
+def test_duration_is_formatted_as_in_go(text: str) -> None:
     """When a duration is written, it should look as Go writes it."""
     assert str(Duration.parse(text)) == f"{Duration.parse(text)}" == text
 
 
 @given(st.timedeltas(timedelta(days=-100_000), timedelta(days=100_000)))
-def test_durations_come_back(value: timedelta) -> None:
+def test_duration_survives_a_round_trip(value: timedelta) -> None:
     """When a duration is written and read again, it should be the same."""
     assert Duration.parse(str(Duration.of(value))) == value
 
 
-def test_arithmetic_of_durations() -> None:
+def test_duration_arithmetic_returns_durations() -> None:
     """When a duration is computed with, the result should be a Duration wherever it is a timedelta."""
     one, plain = Duration.parse("1h"), timedelta(minutes=40)
     results = [one + plain, plain + one, one - plain, plain - one, one * 2, 0.5 * one, one / 4, one // 4, one % plain]
@@ -75,14 +75,14 @@ def test_arithmetic_of_durations() -> None:
         ("0Mi", 0, "0"),
     ],
 )
-def test_quantities(text: str, value: Fraction, written: str) -> None:
+def test_quantity_is_parsed_exactly_and_formatted_canonically(text: str, value: Fraction, written: str) -> None:
     """When a quantity is read, it should be that exact number, and be written as Kubernetes writes it."""
     quantity = Quantity.parse(text)
     assert (quantity, hash(quantity), str(quantity), f"{quantity}") == (value, hash(value), written, written)
     assert repr(pickle.loads(pickle.dumps(quantity))) == repr(copy.deepcopy(quantity)) == repr(Quantity(text))
 
 
-def test_arithmetic_of_quantities() -> None:
+def test_quantity_arithmetic_keeps_type_and_notation() -> None:
     """When a quantity is computed with, the result should be an exact Quantity in the same notation."""
     memory, cpu = Quantity("1Gi"), Quantity("100m")
     results = [memory + Quantity("512Mi"), memory - 1024, memory * 0.5, 3 * cpu, cpu / 3, -cpu, abs(-memory), 1 - cpu]
@@ -107,8 +107,8 @@ def test_arithmetic_of_quantities() -> None:
         memory * float("nan")
 
 
-def test_mistakes() -> None:
-    """When a text and a number are mixed up, a TypeError should say so."""
+def test_wrong_argument_type_raises_type_error() -> None:
+    """When a string is passed for a number or the reverse, it should raise TypeError."""
     with pytest.raises(TypeError, match=r"Duration\.parse\('10m'\)"):
         Duration("10m")
     for cls in (Duration, Quantity):
@@ -116,7 +116,7 @@ def test_mistakes() -> None:
             cls.parse(5)
 
 
-def test_a_huge_quantity() -> None:
+def test_huge_quantity_is_never_expanded() -> None:
     """When a quantity has two billion digits, it should compare, add and print at once."""
     huge = Quantity("1e2000000001")
     assert huge + 1 > huge > Quantity("1Ei") > Quantity("1e-2000000000") == Quantity("1n")
@@ -129,7 +129,7 @@ def test_a_huge_quantity() -> None:
 
 
 @each_library
-def test_the_same_as_checks(library: str) -> None:
+def test_models_accept_the_same_values_as_checks(library: str) -> None:
     """When `checks` accepts a value, a model should, and not otherwise."""
     texts = [row["input"] for row in DURATIONS] + QUANTITIES["accepted"][::3] + QUANTITIES["refused"][::3]
     for hint, check in ((Duration, checks.duration("it")), (Quantity, checks.quantity("it"))):
@@ -142,7 +142,7 @@ def test_the_same_as_checks(library: str) -> None:
             assert found is (None if [*check(thing({"it": value}))] else hint), value
 
 
-def test_pydantic_alone() -> None:
+def test_value_types_work_in_pydantic_without_an_informer() -> None:
     """When pydantic is used without an informer, it should make, write and describe the three types."""
     model = make("pydantic", metadata=(Metadata, REQUIRED), wait=(Duration, REQUIRED), size=(Quantity, REQUIRED))
     made = model(metadata={"name": "a"}, wait=timedelta(minutes=90), size="1024Mi")
@@ -152,7 +152,7 @@ def test_pydantic_alone() -> None:
     assert model.model_json_schema()["properties"]["wait"]["type"] == "string"
 
 
-def test_metadata() -> None:
+def test_metadata_repr_hides_annotation_values() -> None:
     """When metadata is shown, it should leave out the values of annotations, where kubectl keeps a whole Secret."""
     metadata = Metadata(name="a", annotations={"applied": "secret"})
     assert repr(metadata).startswith("Metadata(")
@@ -161,7 +161,7 @@ def test_metadata() -> None:
 
 
 @pytest.mark.parametrize("millis", [100, 300, 700])
-def test_a_quantity_beside_a_float(millis: int) -> None:
+def test_quantity_is_ordered_against_a_float_as_printed(millis: int) -> None:
     """When a quantity is compared with a float, that should count as it is written, as it does in a sum."""
     quantity, number = Quantity(f"{millis}m"), millis / 1000
     assert number <= quantity <= number
