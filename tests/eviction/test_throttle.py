@@ -852,7 +852,7 @@ def test_wrong_arguments_are_named(throttle: EvictionThrottle) -> None:
     """When an argument is invalid, it should raise an error that explains it, and keep working."""
     with pytest.raises(TypeError, match="classify_refusal"):
         take(throttle, "n1").refused(ValueError("429"))  # type: ignore[arg-type]  # the mistake under test
-    with pytest.raises(TypeError, match="unhashable"):
+    with pytest.raises(TypeError, match="key must be hashable"):
         throttle.acquire(["n1"])  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(ValueError, match="min_gap"):
         throttle.release("n1", min_gap=-1)
