@@ -71,7 +71,8 @@ class ReplicaTracker:
         self._workloads = {}
         self._swept_at = now
         for pod in pods:
-            if not _is_leaving_or_gone(pod) or now < _gone_by(pod, now) + _REMEMBER_SECONDS:
+            has_left = pod.state is State.GONE or _is_leaving_or_gone(pod)
+            if not has_left or now < _gone_by(pod, now) + _REMEMBER_SECONDS:
                 self.add(pod)
 
     @property
