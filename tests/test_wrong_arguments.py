@@ -78,3 +78,9 @@ async def test_malformed_field_of_a_body_is_named_without_its_value(field):
     error = await error_of("context.apply", {"resource": SECRETS, "body": body})
     assert names(error, field)
     assert "hunter2" not in str(error)
+
+
+def test_class_with_unhashable_instances_is_a_valid_throttle_key():
+    """When a key is a class whose instances are unhashable, it should accept it, because the class itself is hashable."""
+    with eviction.EvictionThrottle().acquire(dict) as permit:
+        assert permit.key is dict

@@ -16,7 +16,8 @@ def require_method(name: str, value: object, method: str, expected: str, *, opti
 
 def require_key(name: str, value: object) -> None:
     """Raise `TypeError` unless the argument can be a key of the throttle."""
-    require_method(name, value, "__hash__", "hashable, such as the name of a node")
+    if getattr(type(value), "__hash__", None) is None:
+        raise TypeError(f"{name} must be hashable, such as the name of a node, not {type(value).__name__}")
 
 
 def require_clock(clock: object) -> None:
