@@ -144,7 +144,7 @@ def representations(whole):
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_verdict(case) -> None:
+def test_condition_returns_its_verdict_or_raises_on_failure(case) -> None:
     """When a condition is given a state, it should return whether that state is reached, or raise if it never will be."""
     met, whole, expected = CASES[case]
     for obj in representations(whole):
@@ -161,7 +161,7 @@ def test_verdict(case) -> None:
     ("of_status", "of_condition", "expected"),
     [(1, None, False), (2, None, True), (2, 1, False), (1, 2, True), (None, None, True), ("1a2b", None, True)],
 )
-def test_generations(of_status, of_condition, expected) -> None:
+def test_observed_generation_of_the_condition_takes_precedence(of_status, of_condition, expected) -> None:
     """When a condition has its own observedGeneration, that should take precedence over the status's, as in kubectl."""
     ready = condition("Ready") | ({"observedGeneration": of_condition} if of_condition else {})
     widget = made("Widget", {}, {"observedGeneration": of_status, "conditions": [ready]})
@@ -178,7 +178,7 @@ def test_generations(of_status, of_condition, expected) -> None:
     ],
     ids=lambda value: repr(value)[:20],
 )
-def test_generation_as_a_string(observed, expected) -> None:
+def test_string_generation_counts_unless_it_is_a_hash(observed, expected) -> None:
     """When observedGeneration is a string, it should count if it is a generation, and be ignored if it is a hash."""
     of_status = {"observedGeneration": observed, "conditions": [condition("Ready")]}
     of_condition = {"conditions": [condition("Ready", observedGeneration=observed)]}
@@ -188,13 +188,13 @@ def test_generation_as_a_string(observed, expected) -> None:
 
 @pytest.mark.parametrize("ignored", [None, "5d8f7c9b4", "7565448966"])
 @pytest.mark.parametrize(("of_status", "expected"), [(9, False), ("9", False), (10, True)])
-def test_a_condition_without_a_usable_generation(ignored, of_status, expected) -> None:
+def test_unusable_generation_falls_back_to_that_of_the_status(ignored, of_status, expected) -> None:
     """When a condition's observedGeneration is ignored, that of the status should count, as it does in kubectl."""
     status = {"observedGeneration": of_status, "conditions": [condition("Ready", observedGeneration=ignored)]}
     assert has_condition("Ready")(made("Rollout", {}, status, {"generation": 10})) is expected
 
 
-def test_failed_container() -> None:
+def test_failed_pod_error_names_the_container_and_exit_code() -> None:
     """When a pod has failed, the error should name the container and its exit code."""
     killed = [{"name": "main", "state": {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}}]
     with pytest.raises(WaitError, match=r"container main exited with 137 \(OOMKilled\)"):
@@ -202,12 +202,12 @@ def test_failed_container() -> None:
 
 
 @pytest.mark.parametrize("met", [job_succeeded, pod_ready, pod_succeeded, rolled_out, has_condition("Ready")])
-def test_none(met) -> None:
+def test_missing_object_does_not_meet_a_condition(met) -> None:
     """When a lister or `wait_until` passes None for a missing object, it should return False."""
     assert met(None) is False
 
 
-def test_mistakes() -> None:
+def test_wrong_kind_or_argument_raises() -> None:
     """When an object or an argument could never give the right answer, it should raise instead of returning False."""
     with pytest.raises(TypeError, match="for a Pod, not a 'Deployment'"):
         pod_ready(deployment())
@@ -230,7 +230,7 @@ def test_failed_workload_points_to_its_pods() -> None:
         rolled_out(made("Deployment", spec, {"observedGeneration": 2, "conditions": STUCK}))
 
 
-def test_watch_event() -> None:
+def test_watch_event_in_place_of_an_object_raises() -> None:
     """When it is given a watch event instead of the object, it should raise instead of returning False forever."""
     with pytest.raises(TypeError, match="watch event"):
         job_succeeded({"type": "MODIFIED", "object": job(COMPLETE)})

@@ -24,14 +24,14 @@ def pinned(file: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("requirement", [*REQUIRED, *GROUPS, *PYPROJECT["build-system"]["requires"]])
-def test_newest(requirement: str) -> None:
+def test_pinned_version_satisfies_each_requirement(requirement: str) -> None:
     """When pyproject.toml asks for a package, the tested version should be written down and be allowed."""
     wanted = Requirement(requirement)
     assert pinned("constraints.txt")[wanted.name.lower()] in wanted.specifier, "run nox -s constraints"
 
 
 @pytest.mark.parametrize("requirement", REQUIRED)
-def test_oldest(requirement: str) -> None:
+def test_oldest_constraints_pin_each_minimum_version(requirement: str) -> None:
     """When pyproject.toml names a minimum, `nox -s oldest` should install exactly that version."""
     name, _, minimum = requirement.partition(">=")
     assert Version(pinned("constraints-oldest.txt")[name]) == Version(minimum), "run nox -s constraints"

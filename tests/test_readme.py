@@ -32,7 +32,7 @@ def program(name: str) -> dict[str, Any]:
     return namespace
 
 
-async def test_degraded_mode(
+async def test_example_quarantines_pools_and_logs_the_documented_line(
     caplog: pytest.LogCaptureFixture,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -52,12 +52,12 @@ async def test_degraded_mode(
     assert known_bad.startswith("ERROR NodePool clusters/pool-b cannot be read and is withheld: its key is among")
 
 
-def test_log_line_of_the_operators_page() -> None:
-    """When operators read what the log says, it should be what the README says, which the test above compares."""
+def test_degraded_mode_page_quotes_the_readmes_log_line() -> None:
+    """When degraded-mode.md quotes the log line of a quarantined object, it should equal the README's."""
     assert blocks("text", (ROOT / "docs" / "degraded-mode.md").read_text())[0] == blocks("text")[0]
 
 
-def test_commands() -> None:
+def test_commands_are_single_lines_and_match_ci() -> None:
     """When somebody copies the two commands, each should be one line, and the second should be what CI runs."""
     demo, tests = blocks("sh")
     assert demo.rstrip("\n").endswith(".venv/bin/python -m informer demo")
@@ -68,6 +68,6 @@ def test_commands() -> None:
 
 
 @pytest.mark.parametrize("link", re.findall(r"\]\(([^)]+)\)", README))
-def test_links(link: str) -> None:
+def test_links_point_to_existing_files(link: str) -> None:
     """When the README links to a file, it should be there."""
     assert (ROOT / link.partition("#")[0]).exists()

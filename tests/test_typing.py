@@ -18,7 +18,7 @@ def mypy(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.types
 @pytest.mark.real_time
-def test_mistakes_are_seen(tmp_path: Path) -> None:
+def test_mypy_reports_exactly_the_marked_mistakes(tmp_path: Path) -> None:
     """When the ignores are taken away, mypy should report an error on every line that had one, and on no other."""
     text = (ROOT / "tests/typing/refused.py").read_text()
     expected = [number for number, line in enumerate(text.splitlines(), 1) if "type: ignore[" in line]

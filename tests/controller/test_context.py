@@ -1,4 +1,4 @@
-"""What a run writes: nothing in vain, nothing to the wrong object, and nothing that another controller owns."""
+"""Writes through a `Context` skip no-ops, and spare recreated objects and the objects of other controllers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.controller.operating import CONFIG_MAPS, NODES, WEBSITES, Act, config
 
 
 async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:
-    """When the object of a run was deleted and created again meanwhile, nothing should be written to the new one."""
+    """When the object is recreated during its reconcile, it should raise 409 and not write to the new object."""
     server.create(WEBSITES, website())
 
     async def late(_obj: KubeObject, context: Context) -> None:
@@ -33,8 +33,8 @@ async def test_a_recreated_object_is_left_alone(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("exact", [False, True])
-async def test_exact(server: FakeApiServer, exact: bool) -> None:
-    """When somebody else has changed the object, a patch should pass unless it has to be exact."""
+async def test_only_an_exact_patch_conflicts_with_a_concurrent_change(server: FakeApiServer, exact: bool) -> None:
+    """When another client has changed the object, a patch should succeed unless it has `exact=True`."""
     server.create(WEBSITES, website())
 
     async def patch(_obj: KubeObject, context: Context) -> None:
@@ -49,7 +49,7 @@ async def test_exact(server: FakeApiServer, exact: bool) -> None:
     assert server.get(WEBSITES, "a", namespace="shop")["spec"]["domain"] == ("a.test" if exact else "new")
 
 
-async def test_conditions_of_others(server: FakeApiServer) -> None:
+async def test_concurrently_changed_condition_is_kept(server: FakeApiServer) -> None:
     """When another controller sets its condition at the same moment, none should be lost."""
     foreign = {"type": "Paid", "status": "False", "reason": "Card"}
     server.create(WEBSITES, website() | {"status": {"conditions": [foreign]}})
@@ -64,8 +64,10 @@ async def test_conditions_of_others(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("known", [[], ["Ready"]])
-async def test_first_condition_of_another(server: FakeApiServer, known: list[str]) -> None:
-    """When another controller sets its first condition during a run, that should not be lost, though the run has not read it."""
+async def test_concurrently_added_condition_is_kept(server: FakeApiServer, known: list[str]) -> None:
+    """When another controller adds a condition during a reconcile, it should keep that condition, even without
+    permission to `get`.
+    """
     before = [{"type": one, "status": "False", "reason": "New"} for one in known]
     server.create(WEBSITES, website() | {"status": {"conditions": before}})
     forbidden = faults.status_answer(403, "Forbidden", "may not get websites, only list and watch them")
@@ -81,8 +83,8 @@ async def test_first_condition_of_another(server: FakeApiServer, known: list[str
     assert {one["type"]: one["status"] for one in conditions} == {"Paid": "True", "Ready": "True"}
 
 
-async def test_an_object_without_its_content(server: FakeApiServer) -> None:
-    """When the informer follows metadata alone, a write should lose nothing that the run has not seen, and not be left out."""
+async def test_metadata_only_writes_keep_unseen_fields(server: FakeApiServer) -> None:
+    """When the informer caches only metadata, it should keep other conditions, and not skip a patch of the spec."""
     foreign = {"type": "Paid", "status": "True", "reason": "Card"}
     server.create(WEBSITES, website(paused=True) | {"status": {"conditions": [foreign]}})
 
@@ -105,8 +107,10 @@ async def test_an_object_without_its_content(server: FakeApiServer) -> None:
     assert not any(b'"name"' in one.body for one in server.requests if one.method == "PATCH")
 
 
-async def test_an_unreadable_object_whose_content_was_not_kept(server: FakeApiServer) -> None:
-    """When `finalize` writes into the status of such an object, that should work, or the object could never be deleted."""
+async def test_finalizer_can_patch_the_status_of_a_quarantined_sensitive_object(server: FakeApiServer) -> None:
+    """When `finalize` patches the status of a quarantined sensitive object, it should succeed, so that the deletion
+    completes.
+    """
     secret = evolve(WEBSITES, sensitive=True)
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"]}
     server.create(WEBSITES, {"metadata": metadata, "spec": {"refresh": "1"}})
@@ -127,9 +131,10 @@ async def test_an_unreadable_object_whose_content_was_not_kept(server: FakeApiSe
     assert server.objects(WEBSITES) == []
 
 
-async def test_observed_generation(server: FakeApiServer) -> None:
-    """When somebody changes the spec during a run, its condition should not claim that the run has seen that, whatever the run
-    wrote before: others wait for it."""
+async def test_observed_generation_is_the_one_that_was_reconciled(server: FakeApiServer) -> None:
+    """When the spec changes during a reconcile, it should report the original generation in conditions, even after
+    another write.
+    """
     server.create(WEBSITES, website())
 
     async def publish(_obj: KubeObject, context: Context) -> None:
@@ -144,8 +149,8 @@ async def test_observed_generation(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("gone", [False, True])
-async def test_no_status_subresource(server: FakeApiServer, gone: bool) -> None:
-    """When a CRD has no status subresource, the error should say so, and not that the object is missing; unless it is."""
+async def test_missing_status_subresource_is_named_in_the_error(server: FakeApiServer, gone: bool) -> None:
+    """When a status patch gets a 404, it should blame the missing status subresource, unless the object was deleted."""
     server.create(WEBSITES, website())
     server.faults.add(match(subresource="status"), faults.status_answer(404, "NotFound", 'websites "a" not found'))
 
@@ -160,7 +165,7 @@ async def test_no_status_subresource(server: FakeApiServer, gone: bool) -> None:
         await once(server, report)
 
 
-async def test_apply_takes_any_text(server: FakeApiServer) -> None:
+async def test_apply_preserves_emoji_and_control_characters(server: FakeApiServer) -> None:
     """When an applied object has characters beyond the basic plane, they should arrive: the server reads YAML, not JSON."""
     server.create(WEBSITES, website())
     await once(
@@ -169,7 +174,7 @@ async def test_apply_takes_any_text(server: FakeApiServer) -> None:
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"a": "\N{ROCKET} \x7f"}
 
 
-async def test_apply_is_not_repeated(server: FakeApiServer) -> None:
+async def test_apply_is_skipped_until_the_object_changes(server: FakeApiServer) -> None:
     """When an object is as the last apply has left it, the same apply should send nothing, and send again once it has changed."""
     server.create(WEBSITES, website())
 
@@ -193,8 +198,10 @@ async def test_apply_is_not_repeated(server: FakeApiServer) -> None:
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"a": "b"}
 
 
-async def test_writes_that_no_cache_has_seen(server: FakeApiServer) -> None:
-    """When a run deletes and applies an object several times, each step should count, however far behind the caches are."""
+async def test_apply_after_a_delete_is_sent_despite_a_stale_cache(server: FakeApiServer) -> None:
+    """When a reconcile applies, deletes and applies an object while the cache is stale, it should send all three
+    writes, but no repeats.
+    """
     server.create(WEBSITES, website())
 
     async def replace(_obj: KubeObject, context: Context) -> None:
@@ -210,8 +217,10 @@ async def test_writes_that_no_cache_has_seen(server: FakeApiServer) -> None:
     assert writes(server) == [patch, delete, patch]
 
 
-async def test_an_overloaded_server(server: FakeApiServer) -> None:
-    """When the server asks to wait, a run should do so and leave its worker no time for other keys; but not longer than a write may take."""
+async def test_write_honors_retry_after_until_its_timeout(server: FakeApiServer) -> None:
+    """When the server responds with 429 and Retry-After, it should wait while occupying its worker, up to the write's
+    timeout.
+    """
     for name in "abcdefgh":
         server.create(WEBSITES, website(name))
     busy = faults.Answer(429, "Too many requests", content_type="text/plain", headers={"Retry-After": "2"})
@@ -233,8 +242,8 @@ async def test_an_overloaded_server(server: FakeApiServer) -> None:
     assert all(site["status"] == {"ready": True} for site in server.objects(WEBSITES))
 
 
-async def test_an_object_of_another_controller(server: FakeApiServer) -> None:
-    """When an object belongs to another controller, it should not be taken over; with an owner of its own choice it is applied."""
+async def test_apply_does_not_take_over_another_controllers_object(server: FakeApiServer) -> None:
+    """When an object has another controller, it should reject the apply, unless the body names that owner."""
     server.create(WEBSITES, website())
     owner = {"apiVersion": "v1", "kind": "Shop", "name": "x", "uid": "u", "controller": True}
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]) | {"data": {"old": "x"}})
@@ -256,7 +265,9 @@ async def test_an_object_of_another_controller(server: FakeApiServer) -> None:
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"old": "x", "a": "b"}
 
 
-async def test_what_a_former_object_has_left(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_recreated_owner_waits_for_garbage_collection(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
     """When an object is deleted and created again, it should wait without errors until the cluster has deleted what it owned."""
     server.create(WEBSITES, website())
 
@@ -284,16 +295,20 @@ async def test_what_a_former_object_has_left(server: FakeApiServer, caplog: pyte
     ],
     ids=["another namespace", "cluster-scoped", "no name"],
 )
-async def test_what_cannot_be_owned(server: FakeApiServer, resource: Resource, body: Any, message: str) -> None:
-    """When the garbage collector would delete an owned object at once, it should be refused before it is sent."""
+async def test_invalid_ownership_is_rejected_without_a_request(
+    server: FakeApiServer, resource: Resource, body: Any, message: str
+) -> None:
+    """When the reconciled object cannot own the applied object, it should raise ValueError and send nothing."""
     server.create(WEBSITES, website())
     with pytest.raises(ValueError, match=message):
         await once(server, lambda _obj, context: context.apply(resource, body))
     assert writes(server) == []
 
 
-async def test_delete(server: FakeApiServer) -> None:
-    """When an object is deleted, it should be the one that the cache knows; one that is gone already is fine."""
+async def test_delete_targets_the_cached_uid_and_ignores_a_missing_object(server: FakeApiServer) -> None:
+    """When the target of a delete is missing, or was recreated since it was cached, it should delete nothing and not
+    raise.
+    """
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -312,8 +327,8 @@ async def test_delete(server: FakeApiServer) -> None:
     assert server.objects(CONFIG_MAPS) == []
 
 
-async def test_delete_without_a_name(server: FakeApiServer) -> None:
-    """When the name is empty, as that of a field that is not set, nothing should be deleted, and not everything."""
+async def test_delete_rejects_an_empty_name(server: FakeApiServer) -> None:
+    """When the name is empty, it should raise ValueError instead of deleting the whole collection."""
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     with pytest.raises(ValueError, match="'' is not a valid object name"):
@@ -321,15 +336,15 @@ async def test_delete_without_a_name(server: FakeApiServer) -> None:
     assert writes(server) == []
 
 
-async def test_delete_of_a_resource_that_is_not_served(server: FakeApiServer) -> None:
-    """When the server has no such resource, as after an upgrade, a finalizer should not take the object for gone."""
+async def test_delete_raises_if_the_resource_is_not_served(server: FakeApiServer) -> None:
+    """When the server does not serve the resource, it should raise instead of treating the object as deleted."""
     server.create(WEBSITES, website())
     with pytest.raises(ApiError, match="could not find the requested resource"):
         await once(server, lambda _obj, context: context.delete(Resource.parse("cronjobs.v1beta1.batch"), "c"))
 
 
-async def test_delete_in_another_namespace(server: FakeApiServer) -> None:
-    """When an object was applied in another namespace, a finalizer should be able to delete it."""
+async def test_delete_accepts_another_namespace(server: FakeApiServer) -> None:
+    """When `delete` is given another namespace, it should delete the object there."""
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="other"))
     await once(server, lambda _obj, context: context.delete(CONFIG_MAPS, "c", namespace="other"))
@@ -344,8 +359,10 @@ async def test_delete_in_another_namespace(server: FakeApiServer) -> None:
     ],
     ids=["delete", "apply"],
 )
-async def test_a_cluster_scoped_object_names_the_namespace(act: Act) -> None:
-    """When the run's object has no namespace to take, that should be an error: the server's 404 reads as "gone already"."""
+async def test_cluster_scoped_reconcile_must_name_the_namespace(act: Act) -> None:
+    """When a reconcile of a cluster-scoped object omits the namespace of a write, it should raise ValueError and send
+    nothing.
+    """
     zones = Resource("example.test", "v1", "zones", kind="Zone", namespaced=False)
     errors = []
 
@@ -365,8 +382,8 @@ async def test_a_cluster_scoped_object_names_the_namespace(act: Act) -> None:
         assert writes(server) == []
 
 
-async def test_the_kind_is_asked_for(server: FakeApiServer) -> None:
-    """When a resource does not say its kind, the server should be asked once."""
+async def test_missing_kind_is_discovered_once(server: FakeApiServer) -> None:
+    """When a `Resource` has no kind, it should send one discovery request for all writes."""
     server.create(WEBSITES, website())
     nameless = Resource("", "v1", "configmaps")
 
@@ -379,8 +396,8 @@ async def test_the_kind_is_asked_for(server: FakeApiServer) -> None:
     assert len(server.objects(CONFIG_MAPS)) == 2
 
 
-async def test_writes_with_another_client(server: FakeApiServer) -> None:
-    """When a write was made with another client, the next run should see it all the same."""
+async def test_next_reconcile_sees_a_write_reported_with_wrote(server: FakeApiServer) -> None:
+    """When another client's write is reported with `wrote`, the next reconcile should see it."""
     server.create(WEBSITES, website())
     seen: list[Any] = []
 
@@ -422,14 +439,14 @@ def exactly(value: Any) -> Any:
 
 
 @given(JSON, st.dictionaries(st.sampled_from("abc"), JSON, max_size=3))
-def test_patches_in_vain(found: Any, patch: Any) -> None:
-    """When a merge patch would change nothing, it should be known before it is sent, and never of one that would."""
+def test_is_noop_agrees_with_the_result_of_the_merge(found: Any, patch: Any) -> None:
+    """When a merge patch is checked, it should count as a no-op exactly if merging it changes nothing."""
     found = found if isinstance(found, dict) else {"a": found}
     assert is_noop(found, patch) == (exactly(merged(found, patch)) == exactly(found))
 
 
-async def test_the_field_manager(server: FakeApiServer) -> None:
-    """When another program has set a field that an operator decides about, the operator's value should win, under its name."""
+async def test_apply_is_forced_under_the_operators_field_manager(server: FakeApiServer) -> None:
+    """When another field manager owns an applied field, it should force the apply under the operator's name."""
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, config_map(namespace="shop") | {"data": {"a": "of kubectl"}})
     await once(server, lambda _obj, context: context.apply(CONFIG_MAPS, config_map(), owned=False))

@@ -1,4 +1,4 @@
-"""What causes a run, how runs end, and what follows."""
+"""What triggers a reconcile, and what the controller does with its outcome."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ class Runs(list[str]):
         return None if self.act is None else await self.act(obj, context)
 
 
-async def test_every_object_once(server: FakeApiServer) -> None:
-    """When a controller begins, it should run once for each object, and then for each change."""
+async def test_each_object_is_reconciled_at_startup_and_after_a_change(server: FakeApiServer) -> None:
+    """When a controller starts, it should reconcile each object once, and again after a change."""
     for name in "abc":
         server.create(WEBSITES, website(name))
     runs = Runs()
@@ -48,8 +48,10 @@ async def test_every_object_once(server: FakeApiServer) -> None:
         assert runs[3:] == ["shop/b"]
 
 
-async def test_not_before_all_is_known(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When an informer has not synced, or a handler has not heard of all objects, no run should begin, and the log names it."""
+async def test_reconciles_wait_for_informers_and_handlers_to_sync(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an informer or a handler has not synced, it should start no reconcile, and log which informer is missing."""
     server.create(WEBSITES, website())
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}})
     server.forbid(CONFIG_MAPS)
@@ -74,8 +76,12 @@ async def test_not_before_all_is_known(server: FakeApiServer, caplog: pytest.Log
         assert (heard, runs) == (["c"], ["shop/a"])
 
 
-async def test_failures(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When runs fail, each should be tried again later and later, with one traceback, while other keys go on."""
+async def test_failed_reconcile_is_retried_with_exponential_backoff(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a key keeps failing, it should retry with exponential backoff, log one traceback, and still reconcile other
+    keys.
+    """
     server.create(WEBSITES, website("bad"))
     server.create(WEBSITES, website("good"))
 
@@ -98,10 +104,12 @@ async def test_failures(server: FakeApiServer, caplog: pytest.LogCaptureFixture)
     ("error", "level", "again"),
     [(TerminalError("never"), logging.ERROR, False), (RetryError("half"), logging.INFO, True)],
 )
-async def test_expected_failures(
+async def test_error_type_decides_the_retry_and_log_level(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, error: Exception, level: int, again: bool
 ) -> None:
-    """When a run says what kind of failure it met, it should be retried or not, and never have a traceback."""
+    """When a reconcile raises an expected error, it should retry and log according to the error's type, without a
+    traceback.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
 
@@ -122,10 +130,10 @@ async def test_expected_failures(
 
 
 @pytest.mark.parametrize(("failures", "text"), [(1, "1 failure"), (2, "2 failures")])
-async def test_log_of_a_late_success(
+async def test_success_after_failures_logs_their_count(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, failures: int, text: str
 ) -> None:
-    """When a run succeeds after others failed, the log should say how many did."""
+    """When a reconcile succeeds after failures, it should log how many there were."""
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
 
@@ -140,7 +148,7 @@ async def test_log_of_a_late_success(
 
 
 async def test_a_worker_survives_cancellation(server: FakeApiServer) -> None:
-    """When runs cancel themselves, their workers should go on."""
+    """When reconciles raise CancelledError, it should keep its workers and retry them."""
     for number in range(8):
         server.create(WEBSITES, website(f"w{number}"))
 
@@ -154,8 +162,8 @@ async def test_a_worker_survives_cancellation(server: FakeApiServer) -> None:
         assert len(runs) == 16
 
 
-async def test_timeout(server: FakeApiServer) -> None:
-    """When a run hangs, it should be cancelled and tried again, but not before the write that it had begun is finished."""
+async def test_timed_out_reconcile_is_retried_after_its_write_finishes(server: FakeApiServer) -> None:
+    """When a reconcile times out during a write, it should be retried only after that write has finished."""
     server.create(WEBSITES, website())
     server.faults.add(match("patch", CONFIG_MAPS), faults.Delay(20))
 
@@ -170,8 +178,8 @@ async def test_timeout(server: FakeApiServer) -> None:
     assert runs.times[1] - runs.times[0] == pytest.approx(20, abs=1)
 
 
-async def test_requeue(server: FakeApiServer) -> None:
-    """When a run asks to be called again, it should be, at that time and not in a busy loop."""
+async def test_requeue_schedules_the_next_reconcile(server: FakeApiServer) -> None:
+    """When a reconcile returns a `Requeue`, it should be repeated after that delay, but at least the initial backoff."""
     server.create(WEBSITES, website())
     answers = [Requeue.after(30), Requeue.NOW, None]
 
@@ -185,8 +193,8 @@ async def test_requeue(server: FakeApiServer) -> None:
     assert [round(time - first, 1) for time in runs.times] == [0.0, 30.0, 30.2]
 
 
-async def test_withheld_objects_rest(server: FakeApiServer) -> None:
-    """When an object cannot be read, there should be no run for it until it is fixed."""
+async def test_quarantined_object_is_not_reconciled_until_fixed(server: FakeApiServer) -> None:
+    """When an object is quarantined, it should not be reconciled until it is fixed."""
     server.create(WEBSITES, website("bad", refresh="1"))
     runs = Runs()
     async with operating(server, runs, checks=[checks.duration("spec.refresh")]):
@@ -198,8 +206,8 @@ async def test_withheld_objects_rest(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("refresh", ["1m", "1"], ids=["readable", "withheld"])
-async def test_finalizer(server: FakeApiServer, refresh: str) -> None:
-    """When an object is deleted, `finalize` should be called until it is done, even if the object cannot be read."""
+async def test_finalize_is_repeated_until_it_is_done(server: FakeApiServer, refresh: str) -> None:
+    """When an object is being deleted, it should call `finalize` until that is done, even for a quarantined object."""
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
 
@@ -236,8 +244,8 @@ def owns_config_maps(manager: Any, controller: Any) -> None:
     controller.owns(manager.factory.informer(CONFIG_MAPS))
 
 
-async def test_at_most_two_runs(server: FakeApiServer) -> None:
-    """When a new object comes and nothing else changes, one run should work, and another find nothing to do."""
+async def test_new_object_costs_two_reconciles(server: FakeApiServer) -> None:
+    """When an object is created, it should be reconciled twice, and repeat no write."""
     runs = Runs(publish)
 
     async def gone(_obj: object, _context: Context) -> None:
@@ -259,7 +267,7 @@ async def test_at_most_two_runs(server: FakeApiServer) -> None:
         ]
 
 
-async def test_owned_objects(server: FakeApiServer) -> None:
+async def test_changed_or_deleted_dependent_is_restored(server: FakeApiServer) -> None:
     """When an owned object is changed or deleted by others, it should be brought back."""
     server.create(WEBSITES, website())
     async with operating(server, publish, owns_config_maps):
@@ -274,8 +282,12 @@ async def test_owned_objects(server: FakeApiServer) -> None:
     assert (owner["kind"], owner["name"], owner["controller"]) == ("Website", "a", True)
 
 
-async def test_other_objects(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a watched object changes, both states should be asked for keys, and a function that raises hurts nobody else."""
+async def test_watches_maps_the_old_and_new_state_to_keys(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a watched object changes, it should reconcile the keys of both states, even if mapping another object has
+    failed.
+    """
     for name in "ab":
         server.create(WEBSITES, website(name))
     runs = Runs()
@@ -297,8 +309,10 @@ async def test_other_objects(server: FakeApiServer, caplog: pytest.LogCaptureFix
     assert "the function that names the keys for configmaps.v1 shop/broken failed" in caplog.text
 
 
-async def test_caches_that_sync_in_another_order(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function that names keys reads a cache that syncs later, as that of `owns` does, a start should log no error."""
+async def test_mapping_that_reads_an_unsynced_cache_logs_no_error(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a mapping function reads a cache that has not synced at startup, it should log no error."""
     site = server.create(WEBSITES, website())
     owner = {"apiVersion": "example.test/v1", "kind": "Website", "name": "a", "uid": site["metadata"]["uid"]}
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop", "ownerReferences": [owner]}})
@@ -315,8 +329,8 @@ async def test_caches_that_sync_in_another_order(server: FakeApiServer, caplog: 
     assert caplog.text == ""
 
 
-async def test_only_some_changes(server: FakeApiServer) -> None:
-    """When only updates of the spec count, others should cause no run, but a deletion with a finalizer should."""
+async def test_changed_filters_updates_but_not_deletions(server: FakeApiServer) -> None:
+    """When `changed` selects the spec, it should ignore a status update, but still finalize a deleted object."""
     server.create(
         WEBSITES, website() | {"metadata": {"name": "a", "namespace": "shop", "finalizers": ["example.test/x"]}}
     )
@@ -336,7 +350,7 @@ async def test_only_some_changes(server: FakeApiServer) -> None:
 
 
 async def test_own_writes_keep_the_backoff(server: FakeApiServer) -> None:
-    """When a failing run writes, its own writes should not bring the key back before its delay, but those of others should."""
+    """When a failing reconcile writes, it should keep its backoff, which only another client's change cuts short."""
     server.create(WEBSITES, website())
 
     async def fail(_obj: KubeObject, context: Context) -> None:
@@ -352,8 +366,8 @@ async def test_own_writes_keep_the_backoff(server: FakeApiServer) -> None:
         assert len(runs) == 2
 
 
-async def test_writes_are_seen_first(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a run has written, the next one should see that, or begin after 10 s with a warning if the watch is silent."""
+async def test_next_reconcile_sees_the_previous_writes(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a reconcile has written, the next reconcile should see that write."""
     server.create(WEBSITES, website())
     seen: list[int] = []
 
@@ -377,8 +391,10 @@ async def test_writes_are_seen_first(server: FakeApiServer, caplog: pytest.LogCa
     assert "have not seen" not in caplog.text
 
 
-async def test_silent_watch(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When the caches do not see a write within 10 s, the key should come again all the same, and the log say why it waited."""
+async def test_unseen_write_delays_the_next_reconcile_by_ten_seconds(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When the caches do not see a write within 10 s, it should log a warning and reconcile the key anyway."""
     server.create(WEBSITES, website())
 
     async def stamp(_obj: KubeObject, context: Context) -> None:
@@ -415,8 +431,10 @@ async def test_waiting_is_logged_once(server: FakeApiServer, caplog: pytest.LogC
 
 
 @pytest.mark.parametrize("namespace", ["", ["shop", "web"]], ids=["one", "several"])
-async def test_a_dead_connection(server: FakeApiServer, caplog: pytest.LogCaptureFixture, namespace: Any) -> None:
-    """When a watch has gone silent for good, the next run should read what the last one wrote, and not generate it anew."""
+async def test_unseen_write_reopens_a_dead_watch(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, namespace: Any
+) -> None:
+    """When a watch's connection is dead, the next reconcile should still see the previous write, without a relist."""
     found: list[bool] = []
 
     async def generate(_obj: KubeObject, context: Context) -> None:
@@ -440,8 +458,8 @@ async def test_a_dead_connection(server: FakeApiServer, caplog: pytest.LogCaptur
     assert "have not seen" not in caplog.text
 
 
-async def test_conditions(server: FakeApiServer) -> None:
-    """When a condition is set, others should stay, and its time should change with its status alone."""
+async def test_condition_is_updated_and_others_are_kept(server: FakeApiServer) -> None:
+    """When a condition is set, it should update its status and `observedGeneration`, and keep the other conditions."""
     foreign = {
         "type": "Paid",
         "status": "True",
@@ -470,8 +488,8 @@ async def test_conditions(server: FakeApiServer) -> None:
         assert (conditions()[1]["status"], conditions()[1]["observedGeneration"]) == ("False", 2)
 
 
-async def test_a_cancelled_run_has_written(server: FakeApiServer) -> None:
-    """When a run is cancelled in the middle of a write, the next one should find in the cache what was written."""
+async def test_next_reconcile_sees_the_write_of_a_cancelled_one(server: FakeApiServer) -> None:
+    """When a reconcile is cancelled during a write, the next reconcile should find that write in the cache."""
     server.create(WEBSITES, website())
     server.faults.add(match("patch", CONFIG_MAPS), faults.Delay(20), times=1)
     seen: list[int] = []
@@ -493,8 +511,10 @@ async def test_a_cancelled_run_has_written(server: FakeApiServer) -> None:
     assert seen == [0, 1, 2]
 
 
-async def test_terminal_error_after_a_write(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a run writes into the status why it gives up, that should be no reason to try again."""
+async def test_own_status_write_does_not_retry_a_terminal_error(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a reconcile patches the status and raises TerminalError, it should not be retried."""
     server.create(WEBSITES, website())
 
     async def give_up(_obj: KubeObject, context: Context) -> None:
@@ -508,8 +528,8 @@ async def test_terminal_error_after_a_write(server: FakeApiServer, caplog: pytes
     assert caplog.text.count("no such domain") == 1
 
 
-async def test_deleting_and_creating_again(server: FakeApiServer) -> None:
-    """When a failing run deletes and creates what it owns each time, the delays should grow all the same."""
+async def test_recreating_a_dependent_does_not_bypass_the_backoff(server: FakeApiServer) -> None:
+    """When a failing reconcile recreates its dependent each time, it should still back off exponentially."""
     server.create(WEBSITES, website())
 
     async def replace(_obj: KubeObject, context: Context) -> None:
@@ -523,8 +543,8 @@ async def test_deleting_and_creating_again(server: FakeApiServer) -> None:
     assert [round(later - earlier) for earlier, later in itertools.pairwise(runs.times)] == [1, 2, 4, 8]
 
 
-async def test_a_new_owner(server: FakeApiServer) -> None:
-    """When an object gets another owner, both should be looked at, whatever version the references name."""
+async def test_owner_change_reconciles_the_old_and_new_owner(server: FakeApiServer) -> None:
+    """When a dependent gets another owner, it should reconcile both, matching them by UID whatever the API version."""
     owners = {}
     for name in "ab":
         uid = server.create(WEBSITES, website(name))["metadata"]["uid"]
@@ -545,8 +565,10 @@ async def test_a_new_owner(server: FakeApiServer) -> None:
         assert runs == ["shop/b"]
 
 
-async def test_functions_of_the_author(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a function names no key or cannot compare, that should be logged, and no change be lost."""
+async def test_faulty_mapping_and_changed_functions_are_logged(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a mapping function or `changed` fails, it should log that, and count the failed comparison as a change."""
     server.create(WEBSITES, website())
 
     def setup(manager: Any, controller: Any) -> None:
@@ -567,7 +589,9 @@ async def test_functions_of_the_author(server: FakeApiServer, caplog: pytest.Log
     assert "the function `changed` failed for websites.v1.example.test shop/a" in caplog.text
 
 
-async def test_plain_functions(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_synchronous_reconcile_function_is_reported_and_not_retried(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
     """When `reconcile` is no coroutine function, it should not be retried, and the log should say what to write."""
     server.create(WEBSITES, website())
     calls: list[str] = []
@@ -577,15 +601,17 @@ async def test_plain_functions(server: FakeApiServer, caplog: pytest.LogCaptureF
     assert "must be a coroutine function: write `async def`" in caplog.text
 
 
-async def test_a_plain_function_that_returns_a_coroutine(server: FakeApiServer) -> None:
-    """When `reconcile` only passes the call on, it should work as a coroutine function does."""
+async def test_plain_function_may_return_a_coroutine(server: FakeApiServer) -> None:
+    """When the reconcile function is a plain function that returns a coroutine, it should await that coroutine."""
     server.create(WEBSITES, website())
     async with operating(server, lambda _obj, context: context.patch_status({"seen": True})):
         await asyncio.sleep(1)
     assert server.get(WEBSITES, "a", namespace="shop")["status"] == {"seen": True}
 
 
-async def test_one_string_for_keys(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_mapping_that_returns_a_string_is_reported(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
     """When the function of `watches` returns the name of a node and no list, the log should say so."""
     server.add_resource(NODES)
     server.create(CONFIG_MAPS, {"metadata": {"name": "c"}})
@@ -596,8 +622,8 @@ async def test_one_string_for_keys(server: FakeApiServer, caplog: pytest.LogCapt
     assert "must return a list of keys, such as [key], not a string" in caplog.text
 
 
-async def test_on_deleted_of_a_kind_that_owns_itself(server: FakeApiServer) -> None:
-    """When a controller owns and watches its own kind, `on_deleted` should hear of a deletion once."""
+async def test_on_deleted_is_called_once_for_a_kind_that_owns_itself(server: FakeApiServer) -> None:
+    """When a controller owns and watches its own kind, it should call `on_deleted` once per deletion."""
     server.create(WEBSITES, website())
     gone: list[str] = []
 
@@ -612,8 +638,10 @@ async def test_on_deleted_of_a_kind_that_owns_itself(server: FakeApiServer) -> N
     assert gone == ["shop/a"]
 
 
-async def test_a_retry_with_a_delay(server: FakeApiServer) -> None:
-    """When a run raises RetryError with a delay, it should come again after just that, count as failed, and yield to a change."""
+async def test_retry_error_delay_replaces_the_backoff(server: FakeApiServer) -> None:
+    """When a reconcile raises RetryError with a delay, it should count a failure, and retry after that delay or a
+    change.
+    """
     server.create(WEBSITES, website())
     runs: list[tuple[int, int]] = []
     clock = asyncio.get_running_loop().time
@@ -632,8 +660,10 @@ async def test_a_retry_with_a_delay(server: FakeApiServer) -> None:
         RetryError(delay=float("nan"))
 
 
-async def test_deleted_after_the_last_run(server: FakeApiServer) -> None:
-    """When an object is deleted and created again during a run, `on_deleted` should come between its runs and those of the new one."""
+async def test_on_deleted_is_called_before_a_recreated_object_is_reconciled(server: FakeApiServer) -> None:
+    """When an object is recreated during a reconcile, it should call `on_deleted` between the old and the new object's
+    reconciles.
+    """
     server.create(WEBSITES, website(n=1))
     log: list[str] = []
 
@@ -656,8 +686,8 @@ async def test_deleted_after_the_last_run(server: FakeApiServer) -> None:
     assert log == ["ran 1", "gone 1", "ran 2", "gone 2"]
 
 
-async def test_a_server_that_does_not_know_its_crds_yet(server: FakeApiServer) -> None:
-    """When a server that has just started answers 404 for the whole resource, the finalizer should be removed a little later."""
+async def test_finalizer_removal_is_retried_after_a_404_for_the_resource(server: FakeApiServer) -> None:
+    """When a starting server responds with 404 for the whole resource, it should retry removing the finalizer."""
     server.create(WEBSITES, website())
 
     async def finalize(_obj: KubeObject | QuarantinedObject, _context: Context) -> None:
@@ -672,8 +702,8 @@ async def test_a_server_that_does_not_know_its_crds_yet(server: FakeApiServer) -
     assert server.objects(WEBSITES) == []
 
 
-async def test_deleted_by_its_own_run(server: FakeApiServer) -> None:
-    """When a run deletes its own object and gives up, `on_deleted` should hear of it all the same."""
+async def test_on_deleted_is_called_if_the_reconcile_deletes_its_object(server: FakeApiServer) -> None:
+    """When a reconcile deletes its own object and raises TerminalError, it should still call `on_deleted`."""
     server.create(WEBSITES, website())
     gone: list[str] = []
 
@@ -687,9 +717,12 @@ async def test_deleted_by_its_own_run(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("lost", [False, True])
-async def test_finalized_once(server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool) -> None:
-    """When the news of a deletion come later than those of what `finalize` has deleted, it should not be called again for nothing;
-    if they do not come at all, it should at least be no error that the object is gone."""
+async def test_late_delete_event_does_not_repeat_the_cleanup(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, lost: bool
+) -> None:
+    """When a finalized object's DELETED event is late, it should not finalize it again. If the event is lost, the
+    repeat should log no error.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("watch", WEBSITES), faults.Drip(1000, chunk=10_000))
     finalized: list[object] = []
@@ -713,8 +746,10 @@ async def test_finalized_once(server: FakeApiServer, caplog: pytest.LogCaptureFi
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
-async def test_finalizers_of_others(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When another program removes its finalizer while `finalize` writes, ours should go and that one not come back."""
+async def test_concurrently_removed_finalizer_is_not_restored(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When another client removes its finalizer during the cleanup, it should remove ours without restoring the other."""
     caplog.set_level(logging.INFO, "informer.controller")
     names = ["example.test/other", "example.test/dns"]
     server.create(WEBSITES, {**website(), "metadata": {"name": "a", "namespace": "shop", "finalizers": names}})
@@ -731,8 +766,10 @@ async def test_finalizers_of_others(server: FakeApiServer, caplog: pytest.LogCap
     assert "failed" not in caplog.text
 
 
-async def test_an_invalid_object_with_a_finalizer(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When the server refuses to remove a finalizer because the object is invalid, the log should name the field."""
+async def test_rejected_finalizer_removal_logs_the_invalid_field(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When the server rejects a finalizer's removal because the object is invalid, it should log the field."""
     server.remove_resource(WEBSITES)
     server.add_resource(WEBSITES, validate=lambda obj: [("spec.size", "must be at most 3")] if obj["spec"] else [])
     metadata = {"name": "a", "namespace": "shop", "finalizers": ["example.test/dns"], "uid": "u"}
@@ -747,8 +784,8 @@ async def test_an_invalid_object_with_a_finalizer(server: FakeApiServer, caplog:
         assert server.objects(WEBSITES)
 
 
-async def test_terminating_objects_rest(server: FakeApiServer) -> None:
-    """When an object that is being deleted changes, nothing should run for it once our finalizer is off."""
+async def test_terminating_object_is_ignored_after_its_cleanup(server: FakeApiServer) -> None:
+    """When a terminating object changes after our finalizer was removed, it should be neither reconciled nor finalized."""
     names = ["example.test/other", "example.test/dns"]
     server.create(WEBSITES, {**website(), "metadata": {"name": "a", "namespace": "shop", "finalizers": names}})
     runs, ended = Runs(), Runs()
@@ -763,8 +800,8 @@ async def test_terminating_objects_rest(server: FakeApiServer) -> None:
     assert server.get(WEBSITES, "a", namespace="shop")["metadata"]["finalizers"] == names[:1]
 
 
-async def test_resync(server: FakeApiServer) -> None:
-    """When handlers are told of all objects again, there should be a run for each, even if only some changes count."""
+async def test_resync_triggers_a_reconcile_despite_changed(server: FakeApiServer) -> None:
+    """When the informer resyncs, it should reconcile each object, even with `changed`."""
     server.create(WEBSITES, website())
     runs = Runs()
     options = InformerOptions(registry=CollectorRegistry(), resync_period=60.0)
@@ -776,10 +813,10 @@ async def test_resync(server: FakeApiServer) -> None:
 @pytest.mark.parametrize(
     "scope", [{"label_selector": "a=b"}, {"field_selector": "metadata.name=x"}, {"namespace": ["x", "y"]}]
 )
-async def test_writes_that_no_cache_follows(
+async def test_write_that_no_informer_selects_is_not_awaited(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, scope: dict[str, Any]
 ) -> None:
-    """When an informer does not select what was written and deleted, or cannot tell, nobody should wait for it."""
+    """When no informer is known to select a written object, it should not delay the next reconcile."""
     server.create(WEBSITES, website())
 
     async def write(_obj: KubeObject, context: Context) -> Requeue | None:
@@ -794,8 +831,8 @@ async def test_writes_that_no_cache_follows(
     assert caplog.text == ""
 
 
-async def test_several_namespaces(server: FakeApiServer) -> None:
-    """When an informer follows several namespaces, a write in one should not wait for news from the others."""
+async def test_write_does_not_wait_for_other_namespaces(server: FakeApiServer) -> None:
+    """When an informer watches several namespaces, a write in one should not wait for events from the others."""
     server.create(WEBSITES, website())
 
     def setup(manager: Any, controller: Any) -> None:
@@ -810,8 +847,8 @@ async def test_several_namespaces(server: FakeApiServer) -> None:
         assert len(server.objects(CONFIG_MAPS)) == 1
 
 
-async def test_a_namespace_is_left(server: FakeApiServer) -> None:
-    """When a namespace is no longer followed while a run has just written there, the runs for the others should go on."""
+async def test_reconciles_continue_after_a_written_namespace_is_removed(server: FakeApiServer) -> None:
+    """When a namespace is removed from an informer while a write there is awaited, it should keep reconciling."""
     server.create(WEBSITES, website())
 
     async def write(_obj: KubeObject, context: Context) -> None:
@@ -832,8 +869,8 @@ async def test_a_namespace_is_left(server: FakeApiServer) -> None:
         assert runs == ["shop/a", "shop/b"]
 
 
-async def test_an_outage(server: FakeApiServer) -> None:
-    """When the API server is away for ten minutes, what changed meanwhile should be done soon after."""
+async def test_changes_during_an_outage_are_reconciled_afterwards(server: FakeApiServer) -> None:
+    """When the API server is down for ten minutes, it should reconcile the missed changes soon afterwards."""
     server.create(WEBSITES, website())
     async with operating(server, publish, owns_config_maps):
         await asyncio.sleep(5)
@@ -846,8 +883,10 @@ async def test_an_outage(server: FakeApiServer) -> None:
         assert len(server.objects(CONFIG_MAPS)) == 2
 
 
-async def test_unreadable_in_the_middle(server: FakeApiServer) -> None:
-    """When an object becomes unreadable while `finalize` works on it, it should be finalized as such, and go."""
+async def test_object_quarantined_during_its_cleanup_is_finalized(server: FakeApiServer) -> None:
+    """When an object becomes invalid during its cleanup, it should be finalized again as a `QuarantinedObject`, and be
+    deleted.
+    """
     server.create(WEBSITES, website(refresh="1m"))
     seen: list[object] = []
 
@@ -867,8 +906,10 @@ async def test_unreadable_in_the_middle(server: FakeApiServer) -> None:
     assert server.objects(WEBSITES) == []
 
 
-async def test_a_restored_backup(server: FakeApiServer) -> None:
-    """When the server goes back to an older state, its objects should get what they need in it, at versions that were there before."""
+async def test_objects_are_reconciled_after_an_etcd_restore(server: FakeApiServer) -> None:
+    """When the server is restored to an older state, it should recreate the dependents, although resource versions
+    repeat.
+    """
     server.create(WEBSITES, website())
     before = server.resource_version
     options = InformerOptions(registry=CollectorRegistry(), relist_period=300.0)
@@ -882,8 +923,10 @@ async def test_a_restored_backup(server: FakeApiServer) -> None:
         assert server.get(CONFIG_MAPS, "a-site", namespace="shop")["data"] == {"domain": "a.test"}
 
 
-async def test_conflicts(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When somebody else was faster, that should be a remark the first time, and an error if it goes on."""
+async def test_only_a_repeated_conflict_is_logged_as_an_error(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When reconciles fail with 409 Conflict, it should log the first at INFO and the second at ERROR."""
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
     conflict = faults.status_answer(409, "Conflict", "the object has been modified")
@@ -895,8 +938,8 @@ async def test_conflicts(server: FakeApiServer, caplog: pytest.LogCaptureFixture
     assert records[-1].getMessage() == "controller websites: shop/a succeeded after 2 failures"
 
 
-async def test_one_registry_for_two_managers(server: FakeApiServer) -> None:
-    """When managers of one process have one name, or their controllers, as for two clusters, the end of one should not hide the other."""
+async def test_gauges_add_up_managers_of_the_same_name(server: FakeApiServer) -> None:
+    """When two managers share a name and a registry, the gauges should show the sum of those that are running."""
     registry = CollectorRegistry()
     shared = {"options": InformerOptions(registry=registry)}
 
@@ -915,8 +958,12 @@ async def test_one_registry_for_two_managers(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("bug", [False, True])
-async def test_deleted_during_a_run(server: FakeApiServer, caplog: pytest.LogCaptureFixture, bug: bool) -> None:
-    """When an object is deleted while a run works on it, a write that fails of that should be no error; a bug still is one."""
+async def test_write_to_an_object_deleted_meanwhile_is_logged_at_info(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture, bug: bool
+) -> None:
+    """When an object is deleted during its reconcile, it should log a failed write at INFO, but another exception at
+    ERROR.
+    """
     caplog.set_level(logging.INFO, "informer.controller")
     server.create(WEBSITES, website())
 
@@ -935,8 +982,8 @@ async def test_deleted_during_a_run(server: FakeApiServer, caplog: pytest.LogCap
     assert record.getMessage().endswith("(it was deleted meanwhile)")
 
 
-async def test_a_scrape_in_another_thread(server: FakeApiServer) -> None:
-    """When Prometheus is served by a thread of its own, it should read the same figures."""
+async def test_metrics_can_be_scraped_from_another_thread(server: FakeApiServer) -> None:
+    """When metrics are scraped from another thread, it should report the age of the oldest reconcile."""
     server.create(WEBSITES, website())
     registry = CollectorRegistry()
 
@@ -951,8 +998,8 @@ async def test_a_scrape_in_another_thread(server: FakeApiServer) -> None:
         assert found == pytest.approx(20, abs=1)
 
 
-async def test_a_slow_watch(server: FakeApiServer) -> None:
-    """When news come late, the next run should wait for what was written, also in caches whose changes cause no run."""
+async def test_next_reconcile_waits_for_a_cache_that_is_not_a_trigger(server: FakeApiServer) -> None:
+    """When a watch lags, the next reconcile should wait for the write, even if that informer triggers no reconcile."""
     server.create(WEBSITES, website())
     server.faults.add(match("watch", CONFIG_MAPS), faults.Drip(200, chunk=100))
     seen: list[int] = []

@@ -1,4 +1,4 @@
-"""Statuses that arrive, and failures that count as what they are."""
+"""Status patches under contention, and how failed reconciles are classified."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def site(server):
     return server.create(WEBSITES, website() | {"status": {"members": {"a": {"x": 1, "y": 1}, "b": {}}, "other": 1}})
 
 
-async def test_replace_on_a_busy_object(server):
-    """When others add members between the attempts, it should still leave exactly the given value, at any depth."""
+async def test_replace_removes_concurrently_added_fields(server):
+    """When another client adds fields between the attempts, `replace=True` should still leave exactly the given value."""
 
     async def add(_exchange, proceed):
         server.patch(WEBSITES, "a", {"status": {"members": {server.resource_version: {}}}}, namespace="shop")
@@ -43,7 +43,7 @@ async def test_replace_on_a_busy_object(server):
     assert server.objects(WEBSITES)[0]["status"] == {"members": {"a": {"x": 2}}, "other": 1}
 
 
-async def test_an_object_that_never_rests(server):
+async def test_patches_succeed_on_a_constantly_changing_object(server):
     """When an object changes before every attempt, it should still get a plain status and its finalizers."""
 
     async def change(_exchange, proceed):
@@ -59,8 +59,8 @@ async def test_an_object_that_never_rests(server):
     assert (found["status"]["other"], found.metadata.finalizers) == (2, ("example.test/f",))
 
 
-async def test_concurrent_patches(server):
-    """When a run patches its status from several tasks, it should need one request for each."""
+async def test_concurrent_status_patches_need_one_request_each(server):
+    """When a reconcile patches its status from several tasks, it should send one request for each patch."""
     await once(
         server,
         lambda _, context: asyncio.gather(*(context.patch_status({}, Condition(one, True, "Up")) for one in "ABCDE")),
@@ -68,16 +68,16 @@ async def test_concurrent_patches(server):
     assert len(server.objects(WEBSITES)[0]["status"]["conditions"]) == len(writes(server)) == 5
 
 
-async def test_a_long_message(server):
-    """When a message is too long or has half a character, it should be made fit."""
+async def test_condition_message_is_truncated_and_sanitized(server):
+    """When a condition's message is too long and has a lone surrogate, it should truncate it and replace the surrogate."""
     await once(
         server, lambda _, context: context.patch_status({}, Condition("Ready", False, "Down", "\udc80" + "é" * 40000))
     )
     assert server.objects(WEBSITES)[0]["status"]["conditions"][0]["message"] == "?" + "é" * 32767
 
 
-async def test_patch_of_a_replaced_object(server):
-    """When the object was created again, it should be a conflict for a patch, though the server says 422."""
+async def test_patch_of_a_recreated_object_raises_409(server):
+    """When the object was recreated, a patch should raise 409, although the server responds with 422."""
 
     async def act(_, context):
         server.delete(WEBSITES, "a", namespace="shop")
@@ -99,8 +99,8 @@ async def test_patch_of_a_replaced_object(server):
         ([ApiError("no", status=403), ExceptionGroup("inner", [KeyError()])], "KeyError", "ERROR", 2),
     ],
 )
-async def test_exception_groups(server, caplog, parts, named, level, runs):
-    """When a run raises a group, it should count as its most serious part."""
+async def test_exception_group_counts_as_its_most_serious_exception(server, caplog, parts, named, level, runs):
+    """When a reconcile raises an exception group, it should be handled like the group's most serious exception."""
     caplog.set_level(logging.INFO, "informer.controller")
     reconcile = AsyncMock(side_effect=[ExceptionGroup("tasks", parts), None])
     async with operating(server, reconcile):
@@ -110,7 +110,7 @@ async def test_exception_groups(server, caplog, parts, named, level, runs):
     assert (first.levelname, bool(first.exc_info), reconcile.call_count) == (level, named == "KeyError", runs)
 
 
-async def test_the_first_conflict(server, caplog):
+async def test_first_conflict_after_other_failures_is_logged_at_info(server, caplog):
     """When a conflict follows other failures, it should be an error only if it repeats."""
     caplog.set_level(logging.INFO, "informer.controller")
     async with operating(server, AsyncMock(side_effect=[RetryError(), CONFLICT, CONFLICT, None])):
@@ -119,8 +119,10 @@ async def test_the_first_conflict(server, caplog):
 
 
 @pytest.mark.parametrize("what", ["namespace", "object"])
-async def test_deletions_are_no_errors(server, caplog, what):
-    """When the namespace is being deleted, or the object is gone unnoticed, it should log no warning, for Events neither."""
+async def test_failures_caused_by_a_deletion_log_no_warning(server, caplog, what):
+    """When writes and Events fail because the namespace is terminating or the object was deleted, it should log no
+    warning.
+    """
     if what == "namespace":
         namespaces = Resource("", "v1", "namespaces", kind="Namespace", namespaced=False)
         server.add_resource(namespaces)
@@ -144,8 +146,10 @@ async def test_deletions_are_no_errors(server, caplog, what):
 
 @pytest.mark.parametrize("status", [409, 429, 500, 503])
 @pytest.mark.parametrize("seconds", [5, 60])
-async def test_retry_after(server, status, seconds):
-    """When the server asks to wait, it should get no write before, though the object is edited and the error is wrapped."""
+async def test_retry_after_is_honored_despite_an_edit(server, status, seconds):
+    """When the server sends Retry-After, it should send no earlier write, even if the object is edited and the error is
+    wrapped.
+    """
     server.faults.add(match("patch"), faults.status_answer(status, "Busy", "later", retry_after=seconds))
     failures = []
 

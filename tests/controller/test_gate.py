@@ -1,4 +1,4 @@
-"""A run waits only for the caches that it can need."""
+"""A reconcile waits only for the caches that it may need."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ async def websites(server: FakeApiServer) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("resource", [WEBSITES, CONFIG_MAPS], ids=str)
 @pytest.mark.parametrize("trouble", TROUBLES)
-async def test_one_namespace(
+async def test_unsynced_namespace_blocks_only_its_own_keys(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, resource: Resource, trouble: str
 ) -> None:
-    """When one namespace cannot be listed, it should hold up only its own keys, and the log and readiness name it."""
+    """When one namespace cannot be listed, it should block only that namespace's keys, log it, and report not ready."""
     fault, runs = server.faults.add(match("list", resource, namespace="b"), TROUBLES[trouble], times=None), Calls()
     async with managing(server.api_client(), elect=True) as manager:
         own, owned = (manager.factory.informer(one, namespace=["a", "b"]) for one in (WEBSITES, CONFIG_MAPS))
@@ -54,8 +54,8 @@ async def test_one_namespace(
 
 @pytest.mark.long
 @pytest.mark.parametrize("why", ["handler", "cluster-scoped", "unnamed", "every namespace"])
-async def test_what_every_run_can_need(server: FakeApiServer, why: str) -> None:
-    """When any run can need what is missing, it should hold up all of them, and the replica should not take the lease."""
+async def test_cache_that_all_reconciles_may_need_blocks_the_election(server: FakeApiServer, why: str) -> None:
+    """When every reconcile may need an unsynced cache, it should start none, and not become the leader."""
     server.add_resource(TENANTS)
     server.create(TENANTS, {"metadata": {"name": "t"}})
     server.forbid(CONFIG_MAPS, namespace=None if why == "every namespace" else "b")
@@ -73,8 +73,12 @@ async def test_what_every_run_can_need(server: FakeApiServer, why: str) -> None:
         assert runs
 
 
-async def test_an_informer_of_another_controller(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When only another controller names a forbidden kind, it should hold up only that one, even after a write to it."""
+async def test_forbidden_informer_blocks_only_its_own_controller(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a forbidden informer triggers only one controller, it should not block another, even one that writes that
+    kind.
+    """
     server.forbid(CONFIG_MAPS, "list")
     others = Calls()
 
@@ -92,8 +96,8 @@ async def test_an_informer_of_another_controller(server: FakeApiServer, caplog: 
         assert {*others} == {"a/w", "b/w"}
 
 
-async def test_a_change_that_cannot_be_mapped(server: FakeApiServer) -> None:
-    """When the function of `watches` reads all namespaces and one is missing, the change should still cause its run."""
+async def test_change_is_not_lost_if_its_mapping_reads_an_unsynced_cache(server: FakeApiServer) -> None:
+    """When the mapping function of `watches` reads an unsynced namespace, the change should still trigger a reconcile."""
     server.forbid(WEBSITES, namespace="b")
     runs = Calls()
     async with managing(server.api_client()) as manager:
@@ -106,7 +110,7 @@ async def test_a_change_that_cannot_be_mapped(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("end", ["synced", "removed"])
-async def test_a_namespace_is_added(server: FakeApiServer, end: str) -> None:
+async def test_keys_of_an_added_namespace_wait_for_both_informers(server: FakeApiServer, end: str) -> None:
     """When a namespace is added to two informers, its keys should wait for both, unless the slower one drops it."""
     server.faults.add(match("list", CONFIG_MAPS, namespace="b"), faults.Delay(20))
     runs = Calls()
@@ -125,10 +129,12 @@ async def test_a_namespace_is_added(server: FakeApiServer, end: str) -> None:
 
 
 @pytest.mark.parametrize("optional", [True, False])
-async def test_a_kind_that_is_not_installed(
+async def test_missing_crd_blocks_reconciles_unless_optional(
     server: FakeApiServer, caplog: pytest.LogCaptureFixture, optional: bool
 ) -> None:
-    """When a kind is missing, it should hold up all runs unless it is optional; every key should run once it is installed."""
+    """When a CRD is missing, it should block all reconciles unless it is optional, and reconcile every key once it is
+    installed.
+    """
     seen: list[bool] = []
 
     async def reconcile(*_: Any) -> None:
@@ -151,7 +157,9 @@ async def test_a_kind_that_is_not_installed(
         assert seen == [not optional]
 
 
-async def test_a_new_leader_has_lost_a_namespace(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_new_leader_does_not_wait_for_a_forbidden_namespace(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a namespace was deleted with its RoleBinding, it should not keep a new leader waiting for half a minute."""
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 15}})
     runs = Calls()
@@ -168,8 +176,10 @@ async def test_a_new_leader_has_lost_a_namespace(server: FakeApiServer, caplog: 
 @pytest.mark.long
 @pytest.mark.parametrize("status", [429, 500])
 @pytest.mark.parametrize("part", ["namespace", "informer"])
-async def test_a_new_leader_cannot_list_a_part(server: FakeApiServer, status: int, part: str) -> None:
-    """When a new leader's list of one scope keeps failing, it should hold up only the runs that need it, for a limited time."""
+async def test_failed_relist_delays_only_the_reconciles_that_need_it(
+    server: FakeApiServer, status: int, part: str
+) -> None:
+    """When a new leader cannot relist one cache, it should delay only the reconciles that need it, for a limited time."""
     server.create(LEASES, named("default/test") | {"spec": {"holderIdentity": "other", "leaseDurationSeconds": 5}})
     runs = Calls()
     async with managing(server.api_client(), elect=True) as manager:
@@ -201,8 +211,12 @@ async def test_a_synced_standby_goes_first(server: FakeApiServer, offset: float)
         assert partial.leads
 
 
-async def test_a_run_reads_what_is_missing(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a run reads a cache that has not synced, it should not see it empty, log no error, and run once it has."""
+async def test_reconcile_that_reads_an_unsynced_cache_is_retried(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a reconcile reads an unsynced cache, it should be retried without an error in the log, and never see the
+    cache empty.
+    """
     server.create(CONFIG_MAPS, named("a/c"))
     server.forbid(CONFIG_MAPS)
     seen = []

@@ -22,7 +22,7 @@ def holder(server: FakeApiServer) -> str:
     return server.get(LEASES, "test")["spec"].get("holderIdentity", "")
 
 
-async def test_it_begins_with_full_caches_and_may_return(server: FakeApiServer) -> None:
+async def test_task_starts_after_the_sync_and_is_not_restarted_if_it_returns(server: FakeApiServer) -> None:
     """When a list is slow, a task should begin after it, and be done when it returns."""
     server.create(WEBSITES, website())
     server.faults.add(match("list"), faults.Delay(5))
@@ -38,8 +38,10 @@ async def test_it_begins_with_full_caches_and_may_return(server: FakeApiServer) 
     assert counts == [1]
 
 
-async def test_failures(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a task fails, it should start again ever later, with one traceback; after a long good time, soon again."""
+async def test_failed_task_is_restarted_with_backoff(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a task keeps failing, it should restart with exponential backoff and one traceback, both reset after a long
+    healthy period.
+    """
     clock, starts = asyncio.get_running_loop().time, []
     errors = [OSError("a"), asyncio.CancelledError(), OSError("c"), RetryError("d", delay=30), OSError("after an hour")]
 
@@ -61,7 +63,7 @@ async def test_failures(server: FakeApiServer, caplog: pytest.LogCaptureFixture)
     assert logged[0].getMessage().startswith("task follow failed: OSError: a (failure 1 in a row")
 
 
-async def test_the_lease_outlasts_it(server: FakeApiServer) -> None:
+async def test_task_exits_before_the_lease_is_released(server: FakeApiServer) -> None:
     """When the manager stops, a task should be cancelled and have cleaned up before the lease is released."""
     holders: list[str] = []
 
@@ -80,7 +82,7 @@ async def test_the_lease_outlasts_it(server: FakeApiServer) -> None:
     assert not holder(server)
 
 
-async def test_it_may_stop_the_manager(server: FakeApiServer) -> None:
+async def test_task_can_stop_the_manager(server: FakeApiServer) -> None:
     """When a task calls `stop()`, the manager should end without waiting for its grace period."""
     async with managing(server.api_client(), elect=True) as manager:
         manager.task(manager.stop)
@@ -89,8 +91,10 @@ async def test_it_may_stop_the_manager(server: FakeApiServer) -> None:
         assert not holder(server)
 
 
-async def test_what_is_no_coroutine_function(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a task needs an argument it should be refused, and a plain function should be called once."""
+async def test_task_must_be_a_coroutine_function_without_arguments(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a task needs an argument, it should be rejected. A synchronous task should be called once and reported."""
     calls: list[int] = []
     async with managing(server.api_client()) as manager:
         with pytest.raises(TypeError, match="0 positional"):
@@ -101,7 +105,7 @@ async def test_what_is_no_coroutine_function(server: FakeApiServer, caplog: pyte
     assert "write `async def`" in caplog.text
 
 
-async def test_leads_after_a_blocked_loop(server: FakeApiServer) -> None:
+async def test_leads_is_false_right_after_a_long_blocking_call(server: FakeApiServer) -> None:
     """When a task blocks the loop beyond the lease, `leads` should be false in its next line, and the error name the cause."""
     loop: Any = asyncio.get_running_loop()
     seen: list[bool] = []
@@ -130,8 +134,8 @@ async def test_leads_can_be_assigned() -> None:
     assert manager.leads
 
 
-async def test_the_client(server: FakeApiServer) -> None:
-    """When a manager has a client, `api` should serve the API classes; before it has one, say what to do."""
+async def test_api_is_usable_once_the_manager_has_a_client(server: FakeApiServer) -> None:
+    """When `manager.api` is read, it should work with the client's API classes, or raise if there is no client yet."""
     with pytest.raises(RuntimeError, match="async with"):
         _ = Manager("test", leader_election=False).api
     server.create(CONFIG_MAPS, {"metadata": {"name": "c"}, "data": {"a": "b"}})
@@ -139,6 +143,6 @@ async def test_the_client(server: FakeApiServer) -> None:
         assert (await CoreV1Api(manager.api).read_namespaced_config_map("c", "default")).data == {"a": "b"}
 
 
-def test_the_version() -> None:
+def test_version_equals_that_of_the_installed_package() -> None:
     """When a program asks for the version, it should get that of the installed package."""
     assert informer.__version__ == version("kube-informer")

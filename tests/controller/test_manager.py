@@ -29,7 +29,7 @@ def election(**options: Any) -> dict[str, Any]:
     return {"leader_election": True} | options
 
 
-async def test_one_replica_works(server: FakeApiServer) -> None:
+async def test_only_the_leader_reconciles_until_the_standby_takes_over(server: FakeApiServer) -> None:
     """When two replicas run, one should work, and the other take over within seconds once the first has stopped."""
     server.create(WEBSITES, website())
     log: list[str] = []
@@ -53,8 +53,8 @@ async def test_one_replica_works(server: FakeApiServer) -> None:
             assert len(log) == 2
 
 
-async def test_new_leader_knows_all(server: FakeApiServer) -> None:
-    """When a standby becomes the leader, it should ask the server again first: its watch may be behind."""
+async def test_new_leader_relists_before_reconciling(server: FakeApiServer) -> None:
+    """When a standby becomes the leader, it should relist first, because its watch may lag."""
     holder = {"holderIdentity": "other", "leaseDurationSeconds": 15, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": holder})
     domains: list[str] = []
@@ -71,8 +71,10 @@ async def test_new_leader_knows_all(server: FakeApiServer) -> None:
     assert domains == ["new"]
 
 
-async def test_new_leader_that_cannot_list(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a new leader gets no list, as of an overloaded server, it should work with what it has and say so: it has the lease."""
+async def test_new_leader_uses_its_cache_if_the_relist_fails(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a new leader cannot relist, it should log a warning and reconcile from its cache."""
     holder = {"holderIdentity": "other", "leaseDurationSeconds": 15, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": holder})
     server.create(WEBSITES, website())
@@ -93,8 +95,8 @@ async def test_new_leader_that_cannot_list(server: FakeApiServer, caplog: pytest
     assert "leads, but could not list configmaps.v1 within 30 s" in caplog.text
 
 
-async def test_lost_lease(server: FakeApiServer) -> None:
-    """When the lease cannot be renewed, no write should begin, and `run` should raise."""
+async def test_run_raises_if_the_lease_is_lost(server: FakeApiServer) -> None:
+    """When the Lease cannot be renewed while a reconcile keeps writing, `run` should raise NotLeaderError."""
     server.create(WEBSITES, website())
     errors: list[BaseException] = []
 
@@ -117,8 +119,8 @@ async def test_lost_lease(server: FakeApiServer) -> None:
                 await manager.run()
 
 
-async def test_graceful_end(server: FakeApiServer) -> None:
-    """When it is stopped, runs should be finished, and the lease released only after them."""
+async def test_stop_releases_the_lease_after_reconciles_finish(server: FakeApiServer) -> None:
+    """When the manager is stopped, it should let reconciles finish before it releases the Lease."""
     server.create(WEBSITES, website())
     log: list[str] = []
 
@@ -134,8 +136,8 @@ async def test_graceful_end(server: FakeApiServer) -> None:
     assert not server.objects(LEASES)[0]["spec"].get("holderIdentity")
 
 
-async def test_a_run_that_does_not_end(server: FakeApiServer) -> None:
-    """When a run does not end in time, it should be cancelled and the lease left to run out: a thread may still be at work."""
+async def test_lease_is_kept_if_a_reconcile_outlasts_the_grace_period(server: FakeApiServer) -> None:
+    """When a reconcile outlasts the grace period, it should cancel the reconcile and let the Lease expire."""
     server.create(WEBSITES, website())
 
     async def hang(_obj: KubeObject, _context: Context) -> None:
@@ -151,8 +153,8 @@ async def test_a_run_that_does_not_end(server: FakeApiServer) -> None:
 
 @pytest.mark.real_time
 @pytest.mark.parametrize("when", ["before the sync", "while it runs"])
-async def test_sigterm(server: FakeApiServer, when: str) -> None:
-    """When the kubelet ends the pod, the body should end without an error, at any time."""
+async def test_sigterm_ends_the_block_without_an_error(server: FakeApiServer, when: str) -> None:
+    """When SIGTERM arrives before or during `run`, it should end the `async with` block without an error."""
     if when == "before the sync":
         server.forbid(WEBSITES)
     async with server.api_client() as api:
@@ -167,8 +169,10 @@ async def test_sigterm(server: FakeApiServer, when: str) -> None:
         assert not asyncio.current_task().cancelling()  # type: ignore[union-attr]
 
 
-async def test_signals(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When SIGTERM comes during a run, that should be finished, and a second signal end the process."""
+async def test_only_a_second_signal_terminates_the_process(
+    server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When SIGTERM arrives during a reconcile, it should let the reconcile finish, but exit on a second signal."""
     server.create(WEBSITES, website())
     log: list[object] = []
     monkeypatch.setattr(os, "_exit", log.append)
@@ -186,7 +190,7 @@ async def test_signals(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -
     assert log == [128 + signal.SIGINT, "finished"]
 
 
-async def test_two_managers_in_one_process(server: FakeApiServer) -> None:
+async def test_signal_stops_every_manager_in_the_process(server: FakeApiServer) -> None:
     """When several managers run in one process, a signal should end them all, whichever began last or has ended before."""
     options = {"leader_election": False, "port": None}
     async with server.api_client() as api:
@@ -202,8 +206,10 @@ async def test_two_managers_in_one_process(server: FakeApiServer) -> None:
             await asyncio.gather(one.stop(), two.stop())
 
 
-async def test_probes_and_metrics(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a kubelet or Prometheus asks, it should hear about the informers and the controllers."""
+async def test_endpoints_report_the_state_of_informers_and_controllers(
+    server: FakeApiServer, unused_tcp_port: int
+) -> None:
+    """When the probes and metrics are requested, they should reflect unsynced informers, and active or stuck workers."""
     server.create(WEBSITES, website())
     url = f"http://127.0.0.1:{unused_tcp_port}"
 
@@ -241,8 +247,8 @@ async def test_probes_and_metrics(server: FakeApiServer, unused_tcp_port: int) -
             done.set()  # or the manager, which waits for the run, ends the process
 
 
-async def test_events(server: FakeApiServer) -> None:
-    """When a run reports something again and again, there should be one Event that is counted up."""
+async def test_repeated_event_increments_its_count(server: FakeApiServer) -> None:
+    """When a reconcile repeats an Event, it should increment one Event's count, up to the burst limit."""
     server.create(WEBSITES, website())
 
     async def report(_obj: KubeObject, context: Context) -> None:
@@ -256,8 +262,10 @@ async def test_events(server: FakeApiServer) -> None:
     assert (event["involvedObject"]["kind"], event["involvedObject"]["name"]) == ("Website", "a")
 
 
-async def test_events_of_a_former_process(server: FakeApiServer) -> None:
-    """When an earlier process has reported the same, its Event should be counted up, with no more permissions than a new one needs."""
+async def test_event_of_an_earlier_process_is_incremented(server: FakeApiServer) -> None:
+    """When an earlier process has recorded the same Event, it should increment the count without permission to `get`
+    Events.
+    """
     server.create(WEBSITES, website())
     server.faults.add(
         match("get", EVENTS), faults.status_answer(403, "Forbidden", "may only create and patch"), times=None
@@ -273,8 +281,8 @@ async def test_events_of_a_former_process(server: FakeApiServer) -> None:
     assert event["count"] == 2
 
 
-async def test_events_about_withheld_objects(server: FakeApiServer) -> None:
-    """When an object cannot be read, `kubectl describe` should show why, and which command helps."""
+async def test_quarantined_object_gets_an_event_with_the_fix(server: FakeApiServer) -> None:
+    """When an object is quarantined, it should get an Event with the command that fixes it."""
     server.create(WEBSITES, website(refresh="1"))
     async with operating(server, nothing, checks=[checks.duration("spec.refresh")]):
         await asyncio.sleep(15)
@@ -284,8 +292,8 @@ async def test_events_about_withheld_objects(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("message", ["\ud800 half a character", "\N{ROCKET}" * 2_000, "line\nbreak \x00"])
-async def test_events_with_any_text(server: FakeApiServer, message: str) -> None:
-    """When the text of an Event is no proper text, or too long, the run should not notice, and the Event be written all the same."""
+async def test_event_with_a_malformed_or_long_message_is_written(server: FakeApiServer, message: str) -> None:
+    """When an Event's message is malformed or too long, it should write the Event without failing the reconcile."""
     server.create(WEBSITES, website())
     runs = []
 
@@ -299,7 +307,7 @@ async def test_events_with_any_text(server: FakeApiServer, message: str) -> None
     assert [event["reason"] for event in server.objects(EVENTS)] == ["Odd"]
 
 
-async def test_no_right_to_write_events(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_forbidden_events_are_logged_once(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
     """When Events are forbidden, everything else should work, and the log say so once."""
     server.create(WEBSITES, website())
     server.forbid(EVENTS)
@@ -316,8 +324,8 @@ async def test_no_right_to_write_events(server: FakeApiServer, caplog: pytest.Lo
     assert caplog.text.count("an Event could not be written") == 1
 
 
-async def test_start_and_stop(server: FakeApiServer) -> None:
-    """When a host has methods to start and stop, the manager should fit in, and a controller begin when it is added."""
+async def test_controller_added_after_start_runs_until_stop(server: FakeApiServer) -> None:
+    """When a controller is added after `start`, it should reconcile, and `stop` should close the watches."""
     server.create(WEBSITES, website())
     seen: list[str] = []
 
@@ -334,8 +342,8 @@ async def test_start_and_stop(server: FakeApiServer) -> None:
         assert server.open_watches() == 0
 
 
-async def test_two_controllers_of_one_name(server: FakeApiServer) -> None:
-    """When two controllers would share their metrics, the second should be refused."""
+async def test_duplicate_controller_name_is_rejected(server: FakeApiServer) -> None:
+    """When two controllers have the same name, it should reject the second."""
 
     def twice(manager: Manager, _: Any) -> None:
         with pytest.raises(ValueError, match="already has a controller named 'websites'"):
@@ -346,8 +354,8 @@ async def test_two_controllers_of_one_name(server: FakeApiServer) -> None:
         await asyncio.sleep(1)
 
 
-async def test_replicas_that_share_the_work(server: FakeApiServer) -> None:
-    """When each replica has a shard, each object should have one replica, which also hears of what the object owns."""
+async def test_each_object_is_reconciled_by_exactly_one_shard(server: FakeApiServer) -> None:
+    """When replicas are sharded, exactly one should reconcile each object, also after its dependent is deleted."""
     keys = [f"shop/w{number}" for number in range(12)]
     runs: list[tuple[int, str]] = []
 
@@ -377,8 +385,10 @@ async def test_replicas_that_share_the_work(server: FakeApiServer) -> None:
         assert len(server.objects(CONFIG_MAPS)) == len(keys)
 
 
-async def test_a_shard_that_would_lose_changes(server: FakeApiServer) -> None:
-    """When a shard would leave objects without a replica, or runs without their cause, it should be refused."""
+async def test_shard_is_rejected_as_a_trigger_or_with_leader_election(server: FakeApiServer) -> None:
+    """When a sharded informer is passed to `owns` or `watches`, or used with leader election, it should raise
+    ValueError.
+    """
     shard = Shard(0, 2)
 
     def misuse(manager: Manager, controller: Controller) -> None:
@@ -394,8 +404,8 @@ async def test_a_shard_that_would_lose_changes(server: FakeApiServer) -> None:
         pass
 
 
-async def test_own_elector(server: FakeApiServer) -> None:
-    """When an elector is given, it should be asked for the lease."""
+async def test_custom_elector_chooses_the_lease(server: FakeApiServer) -> None:
+    """When a `LeaderElector` is passed, it should use that elector's Lease."""
     async with server.api_client() as api:
         elector = LeaderElector(api, "shared-lease", namespace="shop")
         async with operating(server, nothing, manager={"leader_election": elector}):
@@ -404,8 +414,8 @@ async def test_own_elector(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("elected", [True, False])
-async def test_stop_before_the_sync(server: FakeApiServer, elected: bool) -> None:
-    """When a manager cannot read, it should not keep the lease from one that can, and end at once when it is stopped."""
+async def test_unsynced_manager_takes_no_lease_and_stops_at_once(server: FakeApiServer, elected: bool) -> None:
+    """When a manager cannot sync, it should not acquire the Lease, and should stop without delay."""
     server.forbid(WEBSITES)
     async with operating(server, nothing, manager={"leader_election": elected, "on_fatal": pytest.fail}) as (
         manager,
@@ -419,7 +429,7 @@ async def test_stop_before_the_sync(server: FakeApiServer, elected: bool) -> Non
     assert server.objects(LEASES) == []
 
 
-async def test_stop_at_any_time(server: FakeApiServer) -> None:
+async def test_stop_is_safe_at_any_time(server: FakeApiServer) -> None:
     """When `stop` is called before the start, as a standby, twice at once or after the end, it should return, and nothing be left."""
     lease = {"holderIdentity": "other", "leaseDurationSeconds": 3600, "renewTime": "2026-01-01T00:00:00.000000Z"}
     server.create(LEASES, {"metadata": {"name": "websites", "namespace": "default"}, "spec": lease})
@@ -439,7 +449,7 @@ async def test_stop_at_any_time(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("elects", [False, True])
-async def test_run_after_start(server: FakeApiServer, elects: bool) -> None:
+async def test_run_after_start_only_waits_for_the_shutdown(server: FakeApiServer, elects: bool) -> None:
     """When a program calls `run` although `start` has begun the work, nothing should run twice, and `run` last until the end."""
     log: list[str] = []
 
@@ -465,7 +475,7 @@ async def test_run_after_start(server: FakeApiServer, elects: bool) -> None:
     assert not [one for one in server.requests[10:] if one.method == "GET" and "/leases" in one.path]  # no standby
 
 
-async def test_run_after_start_loses_the_lease(server: FakeApiServer) -> None:
+async def test_run_after_start_raises_if_the_lease_is_lost(server: FakeApiServer) -> None:
     """When the lease is lost, a `run` that only waits for the end should raise that too, and not stand by for the lease."""
     async with server.api_client() as api:
         manager = Manager(
@@ -479,8 +489,8 @@ async def test_run_after_start_loses_the_lease(server: FakeApiServer) -> None:
             await manager.stop()
 
 
-async def test_a_start_that_fails(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When the port is taken, or the caller of `start` is cancelled, that should be raised there and nothing go on."""
+async def test_start_propagates_its_failure_or_cancellation(server: FakeApiServer, unused_tcp_port: int) -> None:
+    """When the port is in use or `start` is cancelled, `start` should raise, and `stop` should still return."""
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         manager = Manager("websites", api=api, leader_election=False, port=unused_tcp_port, handle_signals=False)
         with pytest.raises(OSError, match="address already in use"):
@@ -495,8 +505,8 @@ async def test_a_start_that_fails(server: FakeApiServer, unused_tcp_port: int) -
         await other.stop()
 
 
-async def test_a_start_that_was_given_up(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a start fails after its caller was cancelled, as by a timeout, the host's process should not end of it."""
+async def test_failure_after_a_cancelled_start_is_not_fatal(server: FakeApiServer, unused_tcp_port: int) -> None:
+    """When startup fails after `start` was cancelled, it should not call `on_fatal`."""
     async with server.api_client() as api, await asyncio.start_server(lambda *_: None, port=unused_tcp_port):
         reasons: list[str] = []
         manager = Manager(
@@ -515,8 +525,8 @@ async def test_a_start_that_was_given_up(server: FakeApiServer, unused_tcp_port:
         assert reasons == []
 
 
-async def test_sigterm_during_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When SIGTERM comes before a manager has started, `start` should not wait for ever, and `stop` cancel nobody."""
+async def test_sigterm_cancels_a_pending_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When SIGTERM arrives during `start`, it should cancel `start`, and `stop` should return normally."""
 
     @contextlib.asynccontextmanager
     async def never() -> AsyncIterator[object]:
@@ -532,8 +542,8 @@ async def test_sigterm_during_the_start(monkeypatch: pytest.MonkeyPatch) -> None
     await manager.stop()
 
 
-async def test_a_host_hears_of_the_end(server: FakeApiServer) -> None:
-    """When a manager that was begun with `start` ends by itself, `on_fatal` should be called, since nobody awaits it."""
+async def test_failure_after_start_calls_on_fatal(server: FakeApiServer) -> None:
+    """When a manager fails after `start`, it should call `on_fatal`, because nothing awaits it."""
     reasons: list[str] = []
     async with server.api_client() as api:
         manager = Manager(
@@ -549,8 +559,8 @@ async def test_a_host_hears_of_the_end(server: FakeApiServer) -> None:
             await manager.stop()
 
 
-async def test_a_bug_in_an_informer(server: FakeApiServer) -> None:
-    """When an informer ends of a bug, the body should end with that bug: an operator without news is worse than none."""
+async def test_crashed_informer_fails_the_manager(server: FakeApiServer) -> None:
+    """When an informer's task dies unexpectedly, it should raise that error from the `async with` block."""
 
     async with server.api_client() as api:
         with pytest.raises(InformerError, match="handler controller websites.* was cancelled by"):
@@ -565,8 +575,8 @@ def cancel_a_task(name: str) -> None:
     task.cancel()
 
 
-async def test_deaf_runs(server: FakeApiServer) -> None:
-    """When a run goes on although it was cancelled, the process should end, and the lease not be released."""
+async def test_reconcile_that_ignores_cancellation_is_fatal(server: FakeApiServer) -> None:
+    """When a reconcile ignores its cancellation at shutdown, it should call `on_fatal` and not release the Lease."""
     server.create(WEBSITES, website())
     done, reasons = asyncio.Event(), list[str]()
 
@@ -586,8 +596,8 @@ async def test_deaf_runs(server: FakeApiServer) -> None:
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
-async def test_a_host_that_is_cancelled(server: FakeApiServer) -> None:
-    """When the task that runs a manager is cancelled while a run works, the run should be cancelled and the lease run out."""
+async def test_cancelled_manager_cancels_reconciles_and_keeps_the_lease(server: FakeApiServer) -> None:
+    """When the manager's task is cancelled during a reconcile, it should cancel the reconcile and let the Lease expire."""
     server.create(WEBSITES, website())
     ended: list[str] = []
 
@@ -614,8 +624,8 @@ async def test_a_host_that_is_cancelled(server: FakeApiServer) -> None:
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
-async def test_a_host_that_is_cancelled_twice(server: FakeApiServer) -> None:
-    """When the task that runs a manager is cancelled again while it waits for a run, `stop` should still return after that run."""
+async def test_stop_returns_after_the_manager_is_cancelled_twice(server: FakeApiServer) -> None:
+    """When the manager's task is cancelled twice, `stop` should still return once the reconcile has exited."""
     server.create(WEBSITES, website())
     ended: list[str] = []
 
@@ -644,8 +654,10 @@ async def test_a_host_that_is_cancelled_twice(server: FakeApiServer) -> None:
         assert ended == ["a"]
 
 
-async def test_a_body_that_is_left_while_it_runs(server: FakeApiServer) -> None:
-    """When the body ends beside a `run()` in another task, as `gather` leaves it, that should end, too, and release the lease."""
+async def test_leaving_the_block_stops_run_in_another_task(server: FakeApiServer) -> None:
+    """When the `async with` block ends while another task awaits `run`, it should finish the reconciles and release the
+    Lease.
+    """
     server.create(WEBSITES, website())
     finished: list[str] = []
 
@@ -665,7 +677,7 @@ async def test_a_body_that_is_left_while_it_runs(server: FakeApiServer) -> None:
         assert server.objects(LEASES)[0]["spec"]["holderIdentity"] == ""
 
 
-async def test_a_write_in_the_middle_of_which_the_lease_is_lost(server: FakeApiServer) -> None:
+async def test_lost_lease_aborts_the_write_in_flight(server: FakeApiServer) -> None:
     """When the lease is lost while a write is under way, the write should be cut off, and no other one begin."""
     server.create(WEBSITES, website())
     server.faults.add(match("patch", WEBSITES), faults.NoAnswer())
@@ -699,7 +711,9 @@ async def test_a_standby_is_ready(server: FakeApiServer, unused_tcp_port: int) -
                 assert 'informer_leader{manager="websites"} 0.0' in await answer.text()
 
 
-async def test_the_usual_configuration(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_default_client_comes_from_kubeconfig_and_is_closed(
+    server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When no client is given, one should be made from KUBECONFIG, and closed at the end."""
     monkeypatch.setenv("KUBECONFIG", str(server.kubeconfig(tmp_path / "config")))
     server.create(WEBSITES, website())
@@ -718,8 +732,8 @@ async def test_the_usual_configuration(server: FakeApiServer, tmp_path: Path, mo
     assert server.open_connections == 0
 
 
-async def test_the_last_event(server: FakeApiServer) -> None:
-    """When the last run before the end reports something, it should still be written."""
+async def test_events_are_flushed_at_shutdown(server: FakeApiServer) -> None:
+    """When a reconcile records an Event during the shutdown, it should still write the Event."""
     server.create(WEBSITES, website())
     server.faults.add(match("create", EVENTS), faults.Delay(1.0))
 
@@ -733,7 +747,7 @@ async def test_the_last_event(server: FakeApiServer) -> None:
     assert [event["message"] for event in server.objects(EVENTS)] == ["the last word"]
 
 
-async def test_misuse(server: FakeApiServer) -> None:
+async def test_unentered_manager_and_decoding_informer_raise_with_the_fix(server: FakeApiServer) -> None:
     """When a manager was not entered, or a controller gets an informer that decodes, the error should say what to do instead."""
     server.create(WEBSITES, website())
     async with server.api_client() as api:
@@ -747,8 +761,10 @@ async def test_misuse(server: FakeApiServer) -> None:
                 await manager.run()
 
 
-async def test_a_write_that_may_still_arrive(server: FakeApiServer) -> None:
-    """When a write has to be cut off at the end, the lease should run out: the server may take the write beside a successor's."""
+async def test_lease_is_kept_if_a_write_is_aborted_at_shutdown(server: FakeApiServer) -> None:
+    """When a write is aborted at shutdown, it should let the Lease expire, because the write may still reach the
+    server.
+    """
     server.create(WEBSITES, website())
     server.faults.add(match("patch", WEBSITES), faults.NoAnswer())
 
@@ -761,8 +777,8 @@ async def test_a_write_that_may_still_arrive(server: FakeApiServer) -> None:
     assert server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
-async def test_stop_from_inside_a_run(server: FakeApiServer) -> None:
-    """When a run stops its manager, that should not wait for the run, nor the run for it."""
+async def test_reconcile_can_stop_its_manager(server: FakeApiServer) -> None:
+    """When a reconcile calls `stop`, it should shut down and release the Lease without a deadlock."""
     server.create(WEBSITES, website())
     managers: list[Manager] = []
 
@@ -777,8 +793,8 @@ async def test_stop_from_inside_a_run(server: FakeApiServer) -> None:
         assert not server.objects(LEASES)[0]["spec"]["holderIdentity"]
 
 
-async def test_a_bug_in_a_worker(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a part of the manager dies by itself, `run` should raise what it died of, instead of going on without it."""
+async def test_run_raises_the_error_of_a_crashed_worker(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When a worker fails with an internal error, `run` should raise that error."""
     server.create(WEBSITES, website())
 
     def broken(*_: object) -> None:
@@ -794,7 +810,7 @@ async def test_a_bug_in_a_worker(server: FakeApiServer, monkeypatch: pytest.Monk
 
 
 async def test_probes_are_served_to_the_end(server: FakeApiServer, unused_tcp_port: int) -> None:
-    """When a run still has to be finished after SIGTERM, the probes should go on to answer, or the kubelet would kill the pod."""
+    """When a reconcile is finishing during the shutdown, it should keep serving the probes."""
     server.create(WEBSITES, website())
     ended = []
 

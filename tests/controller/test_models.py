@@ -58,7 +58,7 @@ def manager_of(api: Any) -> Manager:
 
 
 async def test_readers_get_instances(server: FakeApiServer) -> None:
-    """When an informer has a model, each way to read it should bring instances, and a bad object should be withheld."""
+    """When an informer has a model, it should return instances from every kind of read, and quarantine invalid objects."""
     server.create(WEBSITES, website("a", refreshPeriod="10m"))
     server.create(WEBSITES, website("b", refreshPeriod="1"))
     server.create(WEBSITES, website("c", size="big"))
@@ -87,7 +87,7 @@ async def test_readers_get_instances(server: FakeApiServer) -> None:
     assert heard[5:] == [Removed(second, final_state_unknown=True)]
 
 
-async def test_mistakes(server: FakeApiServer) -> None:
+async def test_unusable_model_is_rejected_without_starting_an_informer(server: FakeApiServer) -> None:
     """When a model cannot work as it is asked for, `informer()` should say so, and start nothing."""
     async with server.api_client() as api, InformerFactory(api) as factory:
         with pytest.raises(TypeError, match="model= or decode=, not both"):
@@ -152,7 +152,7 @@ async def story(typed: bool, selector: str) -> tuple[list[str], list[str]]:
 
 
 @pytest.mark.parametrize("selector", ["", "!out"])
-async def test_the_same_as_without_a_model(selector: str) -> None:
+async def test_model_changes_neither_calls_nor_requests(selector: str) -> None:
     """When an operator is written with models, it should be called as one without is, and send the same requests."""
     calls, requests = await story(True, selector)
     assert (calls, requests) == await story(False, selector)
@@ -163,8 +163,8 @@ async def test_the_same_as_without_a_model(selector: str) -> None:
     ]
 
 
-async def test_each_run_has_its_own_copy(server: FakeApiServer) -> None:
-    """When a run changes its instance, neither the cache nor the next run should see that."""
+async def test_each_reconcile_gets_its_own_instance(server: FakeApiServer) -> None:
+    """When a reconcile modifies its instance, it should affect neither the cache nor the next reconcile."""
     server.create(WEBSITES, website(extra=1))
     seen: list[tuple[str, KubeObject]] = []
 
@@ -187,8 +187,8 @@ async def test_each_run_has_its_own_copy(server: FakeApiServer) -> None:
     assert whole == copy.copy(whole) == pickle.loads(pickle.dumps(whole)) == KubeObject.parse(whole.raw)
 
 
-async def test_the_object_of_a_withheld_run(server: FakeApiServer) -> None:
-    """When a finalizer runs for a withheld object, `context.object` should raise as a lister does."""
+async def test_context_object_raises_for_a_quarantined_object(server: FakeApiServer) -> None:
+    """When a quarantined object is finalized, `context.object` should raise QuarantinedError."""
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop", "finalizers": ["a.test/f"]}})
     server.delete(WEBSITES, "a", namespace="shop")
     seen = []
@@ -207,8 +207,10 @@ async def test_the_object_of_a_withheld_run(server: FakeApiServer) -> None:
     assert seen == ["spec: required and missing (expected: an object)"]
 
 
-async def test_a_validator_that_changes_its_mind(server: FakeApiServer) -> None:
-    """When a validator refuses later what it has accepted, as one that reads the clock does, the run should still come."""
+async def test_object_is_reconciled_if_its_validator_rejects_it_later(server: FakeApiServer) -> None:
+    """When a time-dependent validator rejects an object that it had accepted, it should reconcile a copy of the cached
+    instance.
+    """
     server.create(WEBSITES, website())
     expired, seen = False, []
 
@@ -236,7 +238,7 @@ async def test_a_validator_that_changes_its_mind(server: FakeApiServer) -> None:
         await running
 
 
-async def test_decode_is_answered_with_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+async def test_error_about_decode_recommends_a_model(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
     """When a controller cannot use what `decode` returns, it should point to `model=`, and at once if that is declared."""
 
     def name_of(obj: KubeObject) -> str:
@@ -259,7 +261,9 @@ async def test_decode_is_answered_with_model(server: FakeApiServer, caplog: pyte
 
 
 @pytest.mark.parametrize("library", ["attrs", "pydantic"])
-async def test_no_value_of_a_secret(server: FakeApiServer, library: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_invalid_secret_is_logged_without_its_values(
+    server: FakeApiServer, library: str, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a Secret does not fit its model, the log should name the field and never its value."""
     data = make(library, password=(Literal["other"], REQUIRED), wait=(Duration, REQUIRED))
     server.add_resource(SECRETS)
@@ -273,7 +277,9 @@ async def test_no_value_of_a_secret(server: FakeApiServer, library: str, caplog:
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
 @pytest.mark.parametrize("typed", [True, False], ids=["its own model", "that of another informer"])
-async def test_writing_a_part_of_a_model(server: FakeApiServer, library: str, typed: bool, caplog: Any) -> None:
+async def test_part_of_a_model_is_written_as_it_was_read(
+    server: FakeApiServer, library: str, typed: bool, caplog: Any
+) -> None:
     """When a part of a model is written, it should have the keys and the durations that were read, and no null in an apply."""
     waits = (tuple[timedelta, ...], (timedelta(minutes=5),))
     part = make(library, pod_ip=(str, ""), from_=(str, ""), max_waits=waits, node_name=(str | None, None))
@@ -298,8 +304,8 @@ async def test_writing_a_part_of_a_model(server: FakeApiServer, library: str, ty
     assert caplog.text == ""
 
 
-async def test_writing_a_class_beside_the_model(server: FakeApiServer) -> None:
-    """When a controller has a model, a class that it only writes should be spelt as that model would read it."""
+async def test_write_only_class_is_encoded_like_the_model(server: FakeApiServer) -> None:
+    """When a controller with a model writes another class, it should encode field names and durations as for the model."""
 
     @attrs.frozen
     class Status:
@@ -319,7 +325,7 @@ async def test_writing_a_class_beside_the_model(server: FakeApiServer) -> None:
     assert server.objects(WEBSITES)[0]["status"] == {"readyReplicas": 0, "lastWait": "1h0m0s", "podIP": "1"}
 
 
-async def test_the_kind_with_metadata_only(server: FakeApiServer) -> None:
+async def test_metadata_only_instances_keep_their_kind(server: FakeApiServer) -> None:
     """When a model declares its kind and the server sends only metadata, the objects should still be of that kind."""
     model = make("attrs", api_version=(str, REQUIRED), kind=(Literal["Website"], REQUIRED))
     server.create(WEBSITES, website())

@@ -1,4 +1,4 @@
-"""Names of operators that the API server would refuse; `tests/real/test_leaderelection_real.py` asks it about the same ones."""
+"""Validation of operator names. `tests/real/test_leaderelection_real.py` tries the same names on a real server."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ NO_FIELD_MANAGER = ["a" * 129, "é" * 65, "websites\n", "a\tb", "a\u00a0b"]
     ("name", "elects"),
     [*((name, True) for name in NO_LEASE + NO_FIELD_MANAGER), *((name, False) for name in NO_FIELD_MANAGER)],
 )
-def test_refused(name: str, elects: bool) -> None:
-    """When the server would refuse a name, `Manager()` should refuse it and suggest one that works."""
+def test_invalid_name_is_rejected_with_a_valid_suggestion(name: str, elects: bool) -> None:
+    """When the server would reject a name, `Manager()` should reject it and suggest a valid one."""
     with pytest.raises(ValueError, match="; try '") as caught:
         Manager(name, leader_election=elects)
     assert repr(name) in str(caught.value)
     Manager(str(caught.value).split("'")[-2], leader_election=True)
 
 
-async def test_accepted(server: FakeApiServer) -> None:
+async def test_name_that_is_valid_for_its_uses_is_accepted(server: FakeApiServer) -> None:
     """When a name is valid for all that it is used for, it should be accepted."""
     for name in VALID:
         Manager(name, leader_election=True)

@@ -52,7 +52,7 @@ async def error_of(server: FakeApiServer, path: str, fault: faults.Fault) -> Api
 
 
 @pytest.mark.parametrize("case", NOT_ABOUT_THE_OBJECT | ABOUT_THE_OBJECT)
-async def test_rule(server: FakeApiServer, case: str) -> None:
+async def test_404_means_gone_only_if_its_status_says_so(server: FakeApiServer, case: str) -> None:
     """When a request gets a 404, it should mean "gone" only if a Status says so, also after the error was pickled."""
     error = await error_of(server, CONFIG_MAPS.path("shop", "a"), (NOT_ABOUT_THE_OBJECT | ABOUT_THE_OBJECT)[case])
     assert is_gone(error) == is_gone(pickle.loads(pickle.dumps(error))) == (case in ABOUT_THE_OBJECT)
@@ -60,7 +60,7 @@ async def test_rule(server: FakeApiServer, case: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["system:a", 'a "b"  c', "ä"])
-async def test_names_that_need_quoting(server: FakeApiServer, name: str) -> None:
+async def test_404_for_a_quoted_name_means_gone(server: FakeApiServer, name: str) -> None:
     """When a name is quoted in the URL or in the message, the object should still count as gone."""
     server.add_resource(CLUSTER_ROLES)
     error = await error_of(server, CLUSTER_ROLES.path(None, name), faults.Pass())
@@ -68,7 +68,7 @@ async def test_names_that_need_quoting(server: FakeApiServer, name: str) -> None
     assert is_gone(error, name)
 
 
-def test_constructed_errors() -> None:
+def test_constructed_404_means_gone_unless_the_resource_is_unserved() -> None:
     """When code constructs a 404 itself, it should mean "gone" unless it was made for a missing resource."""
     assert is_gone(ApiError("x", status=404))
     assert not is_gone(ApiError('pods "a" not found', status=500))

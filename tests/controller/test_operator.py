@@ -1,4 +1,4 @@
-"""A whole operator with two replicas in every kind of trouble: in the end all is as wanted, and nobody got in the way of another."""
+"""An operator with two replicas converges under random faults, and the replicas never work at the same time."""
 
 from __future__ import annotations
 
@@ -231,9 +231,10 @@ TROUBLES = st.tuples(
     [("slow passes", "a", 1, 10), ("outside", "a", 0, 1), ("change", "a", 1, 0.0)]
 )  # a change during the last pass
 @given(st.lists(TROUBLES, min_size=3, max_size=12))
-def test_any_trouble(troubles: list[tuple[str, str, int, float]]) -> None:
-    """When anything happens in any order, each website should have its ConfigMaps in the end, the summary be right, no two runs, passes or
-    tasks ever overlap, only the leader write, and a new website still cost no more than two runs."""
+def test_operator_converges_after_random_faults(troubles: list[tuple[str, str, int, float]]) -> None:
+    """When random faults occur, it should converge, never overlap reconciles or tasks, write only as the leader, and
+    still need only two reconciles for a new Website.
+    """
 
     async def play() -> None:
         async with FakeApiServer([SECRETS]) as server:

@@ -54,9 +54,11 @@ async def deployed(server: FakeApiServer, replicas: int) -> AsyncIterator[tuple[
 
 @pytest.mark.long
 @pytest.mark.parametrize(("replicas", "outage", "refusals"), [(3, 65, 0), (2, 120, 1), (1, 120, 0)])
-async def test_work_goes_on(server: FakeApiServer, replicas: int, outage: int, refusals: int) -> None:
-    """When the server is back, work should go on within 10 s, even if it refuses once more. A single replica has restarted
-    meanwhile, so it should also wait the 15 s of its former lease.
+async def test_reconciles_resume_soon_after_an_outage(
+    server: FakeApiServer, replicas: int, outage: int, refusals: int
+) -> None:
+    """When an outage ends, it should reconcile within 10 s, even after one more rejection. A single replica has
+    restarted, so it may also wait 15 s for its old Lease.
     """
     async with deployed(server, replicas) as (deployment, worked):
         # A standby that has missed the last renewal would have to wait for the lease, too.
@@ -71,7 +73,7 @@ async def test_work_goes_on(server: FakeApiServer, replicas: int, outage: int, r
 
 
 @pytest.mark.long
-async def test_a_new_leader(server: FakeApiServer) -> None:
+async def test_new_leader_skips_the_backoff_of_its_informers(server: FakeApiServer) -> None:
     """When a standby gets the lease while an informer is backing off, it should list at once."""
     async with deployed(server, 2) as (deployment, worked):
         rule = server.faults.add(match(resource=WEBSITES), DOWN, times=None)
@@ -88,10 +90,10 @@ async def test_a_new_leader(server: FakeApiServer) -> None:
     ("status", "retry_after", "outage", "retries"),
     [(503, None, 3, True), (503, 1, 3, True), (503, 100, 3, False), (429, None, 3, False), (403, None, 0, False)],
 )
-async def test_a_backoff_that_stays(
+async def test_informer_keeps_its_backoff_after_retry_after_or_without_an_outage(
     server: FakeApiServer, status: int, retry_after: int | None, outage: int, retries: bool
 ) -> None:
-    """When the server has asked for a delay, or has answered the elector all along, an informer should keep waiting."""
+    """When the server has sent Retry-After, or the elector has seen no outage, an informer should keep its backoff."""
     async with deployed(server, 1) as (deployment, _):
         refusal = faults.status_answer(status, "", "no", retry_after=retry_after)
         rule = server.faults.add(match(resource=WEBSITES), refusal, times=None)

@@ -15,7 +15,9 @@ from tests.controller.operating import LEASES
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-async def test_on_windows(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, number: signal.Signals) -> None:
+async def test_signal_stops_the_manager_without_loop_signal_handlers(
+    server: FakeApiServer, monkeypatch: pytest.MonkeyPatch, number: signal.Signals
+) -> None:
     """When the loop has no signal handlers, as on Windows, a signal should still end the manager and release its lease."""
     for method in ("add_signal_handler", "remove_signal_handler"):
         monkeypatch.setattr(asyncio.get_running_loop(), method, Mock(side_effect=NotImplementedError))
@@ -28,7 +30,7 @@ async def test_on_windows(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch
     assert signal.getsignal(number) == before
 
 
-def test_in_a_thread(caplog: pytest.LogCaptureFixture) -> None:
+def test_manager_in_a_thread_warns_that_it_gets_no_signals(caplog: pytest.LogCaptureFixture) -> None:
     """When a manager runs outside the main thread, it should work, and say that it gets no signals."""
 
     async def operate() -> None:

@@ -28,8 +28,8 @@ class Passes(list[int]):
         return self.result
 
 
-async def test_one_pass_over_many_objects(server: FakeApiServer) -> None:
-    """When a pass over eleven objects asks to come again in 2 s, there should be 50 in 100 s."""
+async def test_requeue_interval_is_independent_of_the_object_count(server: FakeApiServer) -> None:
+    """When a singleton watches eleven objects and requeues after 2 s, it should reconcile 50 times in 100 s."""
     for number in range(11):
         server.create(WEBSITES, website(f"w{number}"))
     passes = Passes(result=Requeue.after(2))
@@ -40,8 +40,8 @@ async def test_one_pass_over_many_objects(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"decode": lambda obj: obj["spec"]}], ids=["objects", "decoded"])
-async def test_changes_during_a_run(server: FakeApiServer, options: dict[str, Any]) -> None:
-    """When things change or `add` is called during a run, there should be one more run, however many they were."""
+async def test_triggers_during_a_reconcile_cause_one_more(server: FakeApiServer, options: dict[str, Any]) -> None:
+    """When several changes or calls of `add` occur during a reconcile, it should reconcile once more."""
     passes = Passes(seconds=10)
     async with managing(server.api_client()) as manager:
         singleton = manager.singleton(passes).watches(manager.factory.informer(WEBSITES, **options))
@@ -55,8 +55,8 @@ async def test_changes_during_a_run(server: FakeApiServer, options: dict[str, An
     assert passes == [0, 10, 20]
 
 
-async def test_which_changes_count(server: FakeApiServer) -> None:
-    """When `changed` is given, other updates should cause no run; an unreadable object and a deletion should."""
+async def test_changed_filters_updates_but_not_quarantines_or_deletions(server: FakeApiServer) -> None:
+    """When `changed` is given, it should ignore other updates, but reconcile after a quarantine or a deletion."""
     server.create(WEBSITES, website())
     passes = Passes()
     async with managing(server.api_client()) as manager:
@@ -71,8 +71,8 @@ async def test_which_changes_count(server: FakeApiServer) -> None:
     assert passes == [0, 20, 30, 40]
 
 
-async def test_it_sees_its_own_writes(server: FakeApiServer) -> None:
-    """When watches are slow, the next pass should still find what the last one wrote, which has no owner."""
+async def test_singleton_sees_its_own_writes(server: FakeApiServer) -> None:
+    """When watches lag, the next reconcile should still see the applied objects, which have no owner."""
     server.faults.add(match("watch"), faults.Drip(500, chunk=100), times=None)
     seen: list[int] = []
     async with managing(server.api_client()) as manager:
@@ -90,8 +90,8 @@ async def test_it_sees_its_own_writes(server: FakeApiServer) -> None:
     assert not any("ownerReferences" in one["metadata"] for one in server.objects(CONFIG_MAPS))
 
 
-async def test_failures_and_metrics(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When a singleton is added before the start, and a run fails or takes too long, it should be retried, logged and counted."""
+async def test_failures_are_retried_logged_and_counted(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
+    """When a singleton that was added before `start` fails or times out, it should be retried, logged and counted."""
     registry = CollectorRegistry()
 
     async def sweep(context: Context) -> None:
@@ -111,7 +111,7 @@ async def test_failures_and_metrics(server: FakeApiServer, caplog: pytest.LogCap
     assert "patch_object" in caplog.text
 
 
-async def test_it_waits_for_every_namespace(server: FakeApiServer) -> None:
+async def test_singleton_waits_for_every_namespace(server: FakeApiServer) -> None:
     """When one namespace cannot be listed, a controller should begin without it, and a singleton wait for it."""
     server.create(WEBSITES, website())
     server.forbid(WEBSITES, namespace="bank")
@@ -127,8 +127,8 @@ async def test_it_waits_for_every_namespace(server: FakeApiServer) -> None:
     assert len(passes) == 1
 
 
-async def test_mistakes(server: FakeApiServer) -> None:
-    """When a singleton cannot work, it should be refused at once."""
+async def test_invalid_singleton_is_rejected_at_registration(server: FakeApiServer) -> None:
+    """When a singleton's name, function, timeout or informer is invalid, it should raise at once."""
     async with managing(server.api_client()) as manager:
         singleton = manager.singleton(Passes(), name="a/b")
         with pytest.raises(ValueError, match="already has a controller named 'a/b'"):

@@ -39,8 +39,12 @@ def label(server: FakeApiServer, value: str | None, name: str = "w", **more: Any
     server.patch(WEBSITES, name, {"metadata": {"labels": {"ours": value}, **more}}, namespace="a")
 
 
-async def test_the_warning(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object leaves without the option, it should get one warning and an Event, unless its finalizer went too."""
+async def test_unselected_object_gets_a_warning_by_default(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an object leaves the selector with its finalizer and `unselected` is False, it should get one warning and an
+    Event.
+    """
     for name in ("w", "freed", "deleted"):
         create(server, name)
     calls = Calls()
@@ -58,8 +62,10 @@ async def test_the_warning(server: FakeApiServer, caplog: pytest.LogCaptureFixtu
     assert "unselected=True" in event["message"]
 
 
-async def test_finalized_and_its_cost(server: FakeApiServer) -> None:
-    """When an object has left, it should be finalized only once deleted; before and after, nothing more is watched."""
+async def test_unselected_object_is_watched_only_until_it_is_finalized(server: FakeApiServer) -> None:
+    """When an object leaves the selector, it should keep an extra watch open only until the object is deleted and
+    finalized.
+    """
     create(server)
     create(server, "plain")
     calls = Calls()
@@ -75,8 +81,10 @@ async def test_finalized_and_its_cost(server: FakeApiServer) -> None:
         assert (calls, server.objects(WEBSITES), server.open_watches(WEBSITES)) == (["a/plain", "a/w"], [], 1)
 
 
-async def test_after_a_restart(server: FakeApiServer) -> None:
-    """When such objects were deleted before the start, `finalize` should get them whole and checked, and back off."""
+async def test_objects_deleted_before_startup_are_finalized(server: FakeApiServer) -> None:
+    """When unselected objects were deleted before startup, it should pass them to `finalize` complete and validated,
+    and retry with backoff.
+    """
     for name, timeout in (("good", "1m"), ("bad", "1")):
         server.create(WEBSITES, named(f"a/{name}", finalizers=[FINALIZER]) | {"spec": {"timeout": timeout}})
         server.delete(WEBSITES, name, namespace="a")
@@ -95,8 +103,8 @@ async def test_after_a_restart(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["a", ["a", "b"]], ids=str)
-async def test_what_is_never_touched(server: FakeApiServer, namespace: Any) -> None:
-    """When objects are of another shard, or of a namespace that is not followed, they should be left alone."""
+async def test_other_shards_and_namespaces_are_not_finalized(server: FakeApiServer, namespace: Any) -> None:
+    """When objects belong to another shard or to a namespace that is not watched, it should not finalize them."""
     shard, calls = Shard(0, 2), Calls()
     keys = [f"{where}/w{number}" for where in "abcd" for number in range(12)]
     uids = {key: server.create(WEBSITES, named(key, finalizers=[FINALIZER]))["metadata"]["uid"] for key in keys}
@@ -112,7 +120,7 @@ async def test_what_is_never_touched(server: FakeApiServer, namespace: Any) -> N
     )
 
 
-async def test_a_field_selector(server: FakeApiServer) -> None:
+async def test_unselected_pod_is_finalized_only_on_its_own_node(server: FakeApiServer) -> None:
     """When a pod has left a selected phase, it should be finalized, but not by the agent of another node."""
     server.add_resource(PODS)
     for node in ("here", "there"):
@@ -128,7 +136,7 @@ async def test_a_field_selector(server: FakeApiServer) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
-async def test_any_history(server: FakeApiServer, seed: int) -> None:
+async def test_exactly_the_deleted_objects_are_finalized_under_random_faults(server: FakeApiServer, seed: int) -> None:
     """When labels come and go among deletions, lost watches and failures, it should finalize all that is deleted and nothing else."""
     rng, calls, deleted = random.Random(seed), Calls(), set()
     for name in "uvwxyz":

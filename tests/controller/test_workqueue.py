@@ -65,7 +65,7 @@ async def test_one_worker_per_key() -> None:
 
 
 @pytest.mark.parametrize("woken", [True, False])
-async def test_a_cancelled_get(woken: bool) -> None:
+async def test_cancelled_get_loses_no_key(woken: bool) -> None:
     """When a `get` is cancelled, even in the moment in which a key came for it, another one should get the key."""
     queue: WorkQueue[str] = WorkQueue()
     tasks = [asyncio.create_task(queue.get()) for _ in range(2)]
@@ -82,7 +82,7 @@ async def test_a_cancelled_get(woken: bool) -> None:
 
 
 @pytest.mark.parametrize(("first", "second"), [(10, 5), (5, 10), (5, 5)])
-async def test_the_earlier_of_two_delays(first: float, second: float) -> None:
+async def test_earlier_of_two_delays_applies(first: float, second: float) -> None:
     """When a key is added with two delays, it should come once, at the earlier time."""
     queue: WorkQueue[str] = WorkQueue()
     start = now()
@@ -105,8 +105,8 @@ async def test_an_add_replaces_a_delay() -> None:
     assert len(queue) == 0
 
 
-async def test_no_delay_outlives_a_run() -> None:
-    """When a change comes before a reminder, the result of that run alone should say when the next one is due."""
+async def test_processing_a_key_discards_its_pending_delay() -> None:
+    """When a delayed key is processed early, only the new result should decide when it is due again."""
     queue: WorkQueue[str] = WorkQueue()
     start = now()
     queue.add("a")
@@ -124,7 +124,7 @@ async def test_no_delay_outlives_a_run() -> None:
 
 
 @pytest.mark.parametrize("failures", [1, 2, 3, 11, 12, 1000, 10**9])
-def test_delays_of_failures(failures: int) -> None:
+def test_backoff_doubles_up_to_its_maximum(failures: int) -> None:
     """When a key fails again and again, its delay should double up to the maximum, jitter included, and never overflow."""
     for rng in (lambda: 0.0, lambda: 0.999):
         delay = Backoff(initial=0.2, maximum=300.0, jitter=0.2, rng=rng).delay(failures)
@@ -133,8 +133,8 @@ def test_delays_of_failures(failures: int) -> None:
         assert delay <= 300.0
 
 
-async def test_failures_in_a_row() -> None:
-    """When a key fails, its count and its delay should grow; any other result should end the row."""
+async def test_failure_count_grows_until_a_success() -> None:
+    """When a key keeps failing, it should increase the count and the delay, and reset both after any other result."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     for failures in range(4):
@@ -151,7 +151,7 @@ async def test_failures_in_a_row() -> None:
 
 @pytest.mark.parametrize("result", [Requeue.NOW, Requeue.after(0.001)])
 async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
-    """When every run asks for another one at once, it should get it `initial` seconds later."""
+    """When every result asks for an immediate requeue, it should delay the key by `Backoff.initial`."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     start = now()
     queue.add("a")
@@ -160,7 +160,7 @@ async def test_a_busy_loop_is_bounded(result: Requeue) -> None:
     assert now() == start + 39 * 0.25
 
 
-async def test_a_change_of_a_failing_key() -> None:
+async def test_early_failure_keeps_the_scheduled_retry() -> None:
     """When a failing key changes, it should be handled at once; if that fails too, the pending retry should stay as it was."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
@@ -178,8 +178,8 @@ async def test_a_change_of_a_failing_key() -> None:
     assert queue.done(item, ERROR) == 8
 
 
-async def test_a_change_during_a_failing_run() -> None:
-    """When a key changes while a worker fails with it, it should come again at once, and the retry should still follow."""
+async def test_key_added_during_a_failure_is_due_at_once() -> None:
+    """When a key is added while its worker fails, it should be due at once, and keep its scheduled retry."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     item = await take(queue)
@@ -190,8 +190,8 @@ async def test_a_change_during_a_failing_run() -> None:
     assert queue.done(item, ERROR) == 0.25
 
 
-async def test_a_change_that_helps() -> None:
-    """When a failing key changes and the run succeeds, no retry should follow, and the next failure should be a first one."""
+async def test_early_success_cancels_the_retry() -> None:
+    """When a failing key is added early and succeeds, it should cancel the retry and reset the backoff."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("a")
     for _ in range(3):
@@ -226,7 +226,7 @@ async def test_a_busy_object_does_not_push_its_backoff_up() -> None:
     assert failures == {"quiet": 7, "busy": 8}  # the eighth failure was the same retry's; early runs have seen it
 
 
-async def test_priorities() -> None:
+async def test_keys_are_ordered_by_priority_and_then_by_arrival() -> None:
     """When keys have priorities, the highest should go first, and within one the key that came first."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("late", after=1)
@@ -238,7 +238,7 @@ async def test_priorities() -> None:
     assert (await order(queue))[:4] == ["a", "b", "c", "late"]
 
 
-async def test_a_raised_priority() -> None:
+async def test_raised_key_goes_to_the_back_of_its_new_priority() -> None:
     """When a waiting key gets a higher priority, it should go behind those that have it already."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", priority=-100)
@@ -249,15 +249,15 @@ async def test_a_raised_priority() -> None:
 
 
 @pytest.mark.parametrize("result", [ERROR, Requeue.NOW, Requeue.after(60)])
-async def test_a_priority_is_kept(result: Requeue | BaseException) -> None:
-    """When a key comes again by the result of a run, it should have the priority that it had."""
+async def test_requeued_key_keeps_its_priority(result: Requeue | BaseException) -> None:
+    """When a result requeues a key, it should keep the key's priority."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a", priority=-100)
     await work(queue, result)
     assert (await take(queue)).priority == -100
 
 
-async def test_nobody_starves() -> None:
+async def test_every_fifth_key_is_the_oldest() -> None:
     """When keys of a high priority never end, every fifth key should be the one that has waited longest."""
     queue: WorkQueue[int] = WorkQueue()
     for key in range(4):
@@ -291,7 +291,7 @@ async def test_live_changes_overtake_a_backlog() -> None:
     assert -1 in [(await work(queue))[0] for _ in range(2)]
 
 
-async def test_a_key_is_given_back_once() -> None:
+async def test_done_rejects_a_released_or_foreign_item() -> None:
     """When an item is given back twice, or to another queue, it should say so and leave the queue as it is."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
@@ -309,8 +309,8 @@ async def test_a_key_is_given_back_once() -> None:
 
 
 @pytest.mark.parametrize("result", [5.0, True, "later", RuntimeError])
-async def test_a_wrong_result(result: Any) -> None:
-    """When a result is none, it should be refused, and the key should not be lost."""
+async def test_done_rejects_a_result_of_the_wrong_type(result: Any) -> None:
+    """When a result has the wrong type, it should raise TypeError and keep the key reserved."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     item = await take(queue)
@@ -350,7 +350,7 @@ async def test_cancelled_delays_take_no_memory() -> None:
     assert len(queue._delayed._heap) < 100
 
 
-async def test_shut_down() -> None:
+async def test_shut_down_makes_every_get_return_none() -> None:
     """When the queue is shut down, every `get` should return None at once, and nothing should come any more."""
     queue: WorkQueue[str] = WorkQueue(backoff=STEADY)
     queue.add("held")
@@ -372,8 +372,8 @@ async def test_shut_down() -> None:
     assert await queue.get() is None
 
 
-async def test_shut_down_with_keys_waiting() -> None:
-    """When keys are waiting, `get` should return None after a shutdown all the same: the next start lists them."""
+async def test_shut_down_discards_waiting_keys() -> None:
+    """When the queue is shut down with keys waiting, it should discard them."""
     queue: WorkQueue[str] = WorkQueue()
     queue.add("a")
     queue.shut_down()
@@ -381,8 +381,8 @@ async def test_shut_down_with_keys_waiting() -> None:
     assert len(queue) == 0
 
 
-async def test_workers_that_find_nothing_to_do() -> None:
-    """When no run ever waits, the loop should get a turn every few milliseconds all the same."""
+async def test_busy_workers_do_not_starve_the_event_loop() -> None:
+    """When workers await nothing but `get`, it should still yield to the event loop every few milliseconds."""
     queue: WorkQueue[int] = WorkQueue()
     milliseconds = itertools.count()  # one for each look at the clock
     queue._time_slice = TimeSlice(0.005, clock=lambda: next(milliseconds) / 1000)
@@ -405,7 +405,7 @@ async def test_workers_that_find_nothing_to_do() -> None:
     assert turns > 50  # the clock is looked at for every fourth key
 
 
-async def test_many_keys_due_at_once() -> None:
+async def test_due_keys_are_moved_in_batches() -> None:
     """When thousands of delayed keys are due in one moment, the loop should get its turns between them."""
     queue: WorkQueue[int] = WorkQueue()
     for key in range(2_000):
@@ -416,8 +416,8 @@ async def test_many_keys_due_at_once() -> None:
     assert len(queue) == 2_000
 
 
-async def test_another_thread() -> None:
-    """When a thread adds a key by itself, it should be told, since nobody would be woken; over the loop it works."""
+async def test_add_from_another_thread_raises_with_the_fix() -> None:
+    """When another thread calls `add`, it should raise and recommend `call_soon_threadsafe`, which works."""
     queue: WorkQueue[str] = WorkQueue()
     with pytest.raises(RuntimeError, match="call_soon_threadsafe"):
         await asyncio.to_thread(queue.add, "a")
@@ -427,8 +427,8 @@ async def test_another_thread() -> None:
 
 
 @pytest.mark.parametrize("after", [math.nan, math.inf, -math.inf])
-async def test_an_impossible_delay(after: float) -> None:
-    """When a delay is no number of seconds, it should be refused; one that has passed should mean now."""
+async def test_delay_must_be_finite_but_may_be_negative(after: float) -> None:
+    """When a delay is not finite, it should raise ValueError. A negative delay should make the key due at once."""
     queue: WorkQueue[str] = WorkQueue()
     with pytest.raises(ValueError, match="finite number of seconds"):
         queue.add("a", after=after)
@@ -441,13 +441,13 @@ async def test_an_impossible_delay(after: float) -> None:
     "wrong",
     [{"initial": 0}, {"initial": -1}, {"initial": 2, "maximum": 1}, {"maximum": math.inf}, {"jitter": -0.1}, {"initial": math.nan}],
 )  # fmt: skip
-def test_an_impossible_backoff(wrong: dict[str, float]) -> None:
-    """When a backoff would never wait, or for ever, it should be refused."""
+def test_invalid_backoff_is_rejected(wrong: dict[str, float]) -> None:
+    """When a `Backoff` has invalid settings, it should raise ValueError."""
     with pytest.raises(ValueError, match="Backoff"):
         Backoff(**wrong)
 
 
-def test_the_example() -> None:
+def test_module_doctest_passes() -> None:
     """When the module's example is run, it should print what it says."""
     assert doctest.testmod(workqueue).failed == 0
     assert doctest.testmod(workqueue).attempted > 0

@@ -63,7 +63,7 @@ except KeyboardInterrupt:
 
 
 @pytest.mark.long
-def test_loop_until_ctrl_c(server):
+def test_change_loop_prints_pods_until_ctrl_c(server):
     """When a script iterates over changes, it should print the existing pod and a new one until Ctrl-C."""
     with running(PRINT_NEW_PODS) as process:
         assert process.stdout.readline() == "1 pods\n"
@@ -74,14 +74,14 @@ def test_loop_until_ctrl_c(server):
 
 
 @pytest.mark.long
-def test_official_client(server):
+def test_first_program_prints_the_node_of_each_pod(server):
     """When the first program runs, it should print each pod's node from the official client's class."""
     pytest.importorskip("kubernetes")
     with running(source("blocking", "print_nodes", "print_nodes()")) as process:
         assert process.stdout.read() == "web-1 one\n"
 
 
-def test_service(server, client):
+def test_backends_track_the_addresses_of_pods(server, client):
     """When pods come, change and go, it should keep the addresses up to date, and be unready after closing."""
     backends = program("blocking", "Backends")["Backends"](client)
     eventually(lambda: backends.addresses() == ["10.0.0.1"])
@@ -95,7 +95,7 @@ def test_service(server, client):
 
 
 @pytest.mark.long
-def test_loop(server):
+def test_watch_loop_reports_a_missed_deletion(server):
     """When a deletion is missed and the version expires, it should still print it, and end on SIGTERM."""
     with running(source("blocking", "follow", "with blocking.connect() as client:\n    follow(client)")) as process:
         assert process.stdout.readline() == "web-1 Running\n"
@@ -108,7 +108,7 @@ def test_loop(server):
 
 
 @pytest.mark.long
-def test_read_your_own_write(tmp_path, capsys):
+def test_program_reads_its_own_writes_despite_a_slow_watch(tmp_path, capsys):
     """When the watch delivers writes late, it should still read the patch, and return only after the deletion."""
     official = pytest.importorskip("kubernetes")
     names = program("blocking", "end_election")
@@ -125,7 +125,7 @@ def test_read_your_own_write(tmp_path, capsys):
             assert len(config_maps.lister) == 0
 
 
-def test_drain(server, client):
+def test_failed_drain_undoes_only_its_own_cordon(server, client):
     """When a drain fails, it should undo its own cordon and leave that of someone else."""
     server.create(NODES, {"metadata": {"name": "one"}, "spec": {}})
     server.create(NODES, {"metadata": {"name": "two"}, "spec": {"unschedulable": True}})
@@ -134,8 +134,8 @@ def test_drain(server, client):
     assert [bool(node["spec"].get("unschedulable")) for node in server.objects(NODES)] == [False, True]
 
 
-def test_wsgi(server, client, monkeypatch):
-    """When the hook has run, it should answer requests from the cache."""
+def test_wsgi_application_responds_from_the_cache(server, client, monkeypatch):
+    """When `post_worker_init` has run, it should serve requests from the cache."""
     server.create(NAMESPACES, {"metadata": {"name": "shop"}})
     monkeypatch.setattr(blocking, "connect", lambda: client)
     names = program("blocking", "application")

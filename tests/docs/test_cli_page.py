@@ -1,4 +1,4 @@
-"""The page about the command line is true: its commands run as they stand there, against an API server in this process."""
+"""Runs the commands of docs/cli.md verbatim against an in-process API server."""
 
 from __future__ import annotations
 
@@ -82,15 +82,15 @@ async def shell(
 
 
 @pytest.mark.long
-async def test_scan(shell: Shell) -> None:
-    """When there is one bad pool of 60, the scan should print what the page shows, and end with 1."""
+async def test_scan_prints_the_documented_output(shell: Shell) -> None:
+    """When one of 60 NodePools is invalid, it should print what the page shows and exit with 1."""
     code, out, err = await shell.run(SCAN)
     assert (code, out) == (1, SCANNED)
     assert err == f"looking at the whole cluster of {shell.server.url} (context fake)\n"
 
 
-async def test_exit_codes(shell: Shell) -> None:
-    """When it is clean, bad or impossible, the codes should be those of the page's table."""
+async def test_scan_exit_codes_match_the_table(shell: Shell) -> None:
+    """When a scan finds nothing, finds an invalid object or cannot run, it should exit with the documented code."""
     codes = {row[0]: row[1] for row in tables(page("cli"))["Scan"]}
     assert (await shell.command(SCAN))[0] == 1
     assert codes["1"].startswith("Invalid objects were found")
@@ -102,8 +102,8 @@ async def test_exit_codes(shell: Shell) -> None:
 
 
 @pytest.mark.long
-async def test_gate(shell: Shell) -> None:
-    """When a pipeline runs the gate, it should leave a report, and stop there."""
+async def test_gate_stops_the_pipeline_and_writes_a_report(shell: Shell) -> None:
+    """When the page's CI gate finds an invalid object, it should write a report and stop the script."""
     pytest.importorskip("jsonschema")
     (shell.directory / "new").mkdir()
     (shell.directory / "new" / "nodepools.crd.yaml").write_text(json.dumps(CRD))
@@ -116,8 +116,8 @@ async def test_gate(shell: Shell) -> None:
 
 
 @pytest.mark.long
-async def test_watch(shell: Shell) -> None:
-    """When a pool is mended under a watch, it should print what the page shows, but for the time."""
+async def test_watch_prints_the_documented_output(shell: Shell) -> None:
+    """When a NodePool is fixed during `watch`, it should print what the page shows, apart from the times."""
     process = await shell.start(f"exec {WATCH.strip()}")
     assert process.stdout is not None
     async with within(process):
@@ -135,8 +135,8 @@ async def test_watch(shell: Shell) -> None:
     assert sorted(timeless("".join(said))) == sorted(shown)
 
 
-async def test_rules(shell: Shell) -> None:
-    """When it prints rules, they should be YAML in two parts, with a policy."""
+async def test_printed_rules_contain_a_policy_and_its_binding(shell: Shell) -> None:
+    """When the page's command prints rules, it should include a ValidatingAdmissionPolicy and its binding."""
     code, out = await shell.command(RULES)
     assert code == 0
     kinds = [part.get("kind") for part in yaml.safe_load_all(out) if part]
@@ -144,7 +144,7 @@ async def test_rules(shell: Shell) -> None:
     assert "ValidatingAdmissionPolicyBinding" in kinds
 
 
-def test_commands_of_the_page(capsys: pytest.CaptureFixture[str]) -> None:
+def test_every_documented_command_exists(capsys: pytest.CaptureFixture[str]) -> None:
     """When the table names a command, `--help` should know it."""
     for row in tables(page("cli"))["The command line"]:
         with pytest.raises(SystemExit) as end:
@@ -158,14 +158,16 @@ def members(heading: str) -> set[str]:
     return {name for row in tables(page("cli"))[heading] for name in re.findall(r"`(\w+)`", row[0])}
 
 
-async def test_members_of_a_scan(shell: Shell) -> None:
-    """When a scan prints JSON, it should have the members of the page's table."""
+async def test_scan_report_has_the_documented_fields(shell: Shell) -> None:
+    """When a scan prints JSON, it should have exactly the fields in the page's table."""
     _, out = await shell.command(f"{SCAN.strip()} -o json")
     assert json.loads(out).keys() == members("The report as JSON")
 
 
-async def test_drain(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """When the page's drains are run, they should print its warning and the members of its table."""
+async def test_drain_prints_the_documented_warning_and_fields(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """When the page's drains run, they should print the documented warning and JSON fields."""
     async with Simulation() as server:
         for node in ("node-1", "node-2"):
             server.create(NODES, {"metadata": {"name": node}})

@@ -10,7 +10,7 @@ from informer.testing import FakeApiServer
 from tests.docs.pages import program
 
 
-async def test_count_remote_nodes(tmp_path: Path) -> None:
+async def test_program_connects_with_a_kubeconfig_from_a_secret(tmp_path: Path) -> None:
     """When a Secret holds the kubeconfig of another cluster, the program should count that cluster's nodes."""
     async with FakeApiServer([SECRETS]) as local, FakeApiServer([NODES]) as remote, local.api_client() as api:
         remote.tokens = {"remote-token"}

@@ -16,7 +16,7 @@ from tests.crds import GADGETS, crd
 from tests.docs.pages import program
 
 
-async def test_workers(caplog) -> None:
+async def test_worker_controller_keeps_the_desired_number_of_pods(caplog) -> None:
     """When workers are added, finish or are too many, it should keep the wanted number, even if a response is lost."""
     add_worker_controller = program("howto/create", "add_worker_controller")["add_worker_controller"]
     async with FakeApiServer([WEBSITES, PODS, EVENTS]) as server:
@@ -41,7 +41,7 @@ async def test_workers(caplog) -> None:
     assert "keeps repeating" not in caplog.text
 
 
-async def test_pruning_a_kind_whose_crd_is_gone() -> None:
+async def test_pruning_raises_404_if_the_crd_was_deleted() -> None:
     """When a CRD has been deleted, it should raise the 404 that the page says to catch, with or without discovery."""
     async with FakeApiServer([WEBSITES, EVENTS, CUSTOM_RESOURCE_DEFINITIONS], install_crds=True) as server:
         server.create(WEBSITES, website())

@@ -15,7 +15,7 @@ from tests.docs.pages import program
 PAGE = "custom-sources"
 
 
-async def test_node_pools(capsys: pytest.CaptureFixture[str]) -> None:
+async def test_invalid_and_known_bad_pools_are_quarantined(capsys: pytest.CaptureFixture[str]) -> None:
     """When one pool is invalid and one has a known-bad key, the informer should serve only the third."""
     names = program(PAGE, "node_pools")
     resource = names["NODEPOOLS"]
@@ -56,7 +56,7 @@ class Inventory:
                     raise ConnectionError
 
 
-async def test_hosts() -> None:
+async def test_custom_source_keeps_the_cache_equal_to_the_inventory() -> None:
     """When the inventory changes, or has forgotten a revision, the page's source should keep the cache equal to it."""
     inventory = Inventory()
     inventory.write("db-1", port=22)
@@ -74,7 +74,7 @@ async def test_hosts() -> None:
         assert inventory.snapshots == 2
 
 
-async def test_transactions() -> None:
+async def test_broken_connections_lose_no_row_of_a_transaction() -> None:
     """When rows share a revision and the connection keeps breaking, no row should be lost or reach a handler in part."""
     inventory, deleted = Inventory(), []
     inventory.breaks_after_each_transaction = True
@@ -86,6 +86,6 @@ async def test_transactions() -> None:
         assert ([*hosts.lister], deleted, inventory.snapshots) == (["c"], [("a", 22), ("b", 22)], 1)
 
 
-def test_the_unit_test() -> None:
+def test_documented_unit_test_passes() -> None:
     """When a reader runs the page's unit test, it should pass without a server."""
     program(PAGE, "test_a_known_bad_host_returns")["test_a_known_bad_host_returns"]()

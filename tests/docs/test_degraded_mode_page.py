@@ -14,7 +14,9 @@ from tests.docs.pages import blocks, program
 PAGE = "degraded-mode"
 
 
-async def test_changing_the_keys(capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture) -> None:
+async def test_changed_known_bad_keys_reach_the_handlers_and_the_log(
+    capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
+) -> None:
     """When a key is added and removed as the page shows, the handlers should be called and the quoted lines logged."""
     names = program("custom-sources", "node_pools")
     set_known_bad = program(PAGE, "set_known_bad")["set_known_bad"]
@@ -37,7 +39,7 @@ async def test_changing_the_keys(capsys: pytest.CaptureFixture[str], caplog: pyt
     assert logged == blocks(PAGE, "text")[1].splitlines()
 
 
-async def test_keys_from_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
+async def test_quarantine_tracks_the_keys_in_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
     """When the ConfigMap is edited, emptied and deleted, the quarantined objects should follow its keys."""
     resource = program("custom-sources", "node_pools")["NODEPOOLS"]
     async with FakeApiServer([resource, CONFIG_MAPS]) as server, server.api_client() as api:
@@ -58,7 +60,7 @@ async def test_keys_from_a_config_map(caplog: pytest.LogCaptureFixture) -> None:
     assert ("never match" in caplog.text, "handler" in caplog.text) == (False, False)
 
 
-async def test_the_warning(caplog: pytest.LogCaptureFixture) -> None:
+async def test_malformed_keys_log_the_documented_warning(caplog: pytest.LogCaptureFixture) -> None:
     """When keys can never match, the informer should log the line that the page quotes."""
     names = program("custom-sources", "node_pools")
     async with FakeApiServer([names["NODEPOOLS"]]) as server, server.api_client() as api:

@@ -1,4 +1,4 @@
-"""The pages about `scan --error` are true: their commands run as they stand there."""
+"""Runs the documented `scan --error` commands verbatim."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ __all__ = ["shell"]
 pytestmark = pytest.mark.real_time
 
 
-async def test_the_examples(shell: Shell) -> None:
-    """When the page's commands run, they should print what it shows, and the report should have the members that it lists."""
+async def test_commands_print_the_documented_output(shell: Shell) -> None:
+    """When the page's commands run, they should print the documented output and JSON fields."""
     prometheuses = Resource("monitoring.coreos.com", "v1", "prometheuses", kind="Prometheus")
     shell.server.add_resource(prometheuses)
     metadata = {"name": "main", "namespace": "metrics"}
@@ -31,7 +31,7 @@ async def test_the_examples(shell: Shell) -> None:
     assert f"more than {MAX_ERRORS} different errors" in page("cli")
 
 
-def test_what_the_output_says() -> None:
+def test_quoted_output_exists_in_the_source() -> None:
     """When the page quotes the output, the command should have those words."""
     source = (ROOT / "informer" / "cli" / "scan_error.py").read_text()
     assert [
@@ -40,7 +40,7 @@ def test_what_the_output_says() -> None:
 
 
 @pytest.mark.long
-async def test_from_an_error(shell: Shell) -> None:
+async def test_piped_log_produces_the_documented_output(shell: Shell) -> None:
     """When a controller's log is piped in as the page and the runbook say, it should print the page's first output."""
     (command,) = blocks("diagnosis", "console")
     log = """echo 'failed to list *v1beta1.NodePool: time: missing unit in duration "1"'"""

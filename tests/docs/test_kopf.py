@@ -1,4 +1,4 @@
-"""kopf runs beside an informer, as its page says, and an operator of it before one of ours."""
+"""Running kopf beside an informer, and migrating an operator from kopf, as the manual describes."""
 
 from __future__ import annotations
 
@@ -78,10 +78,12 @@ def finalizers(server: FakeApiServer) -> list[str]:
     return list(site["metadata"].get("finalizers", []))
 
 
-async def test_both_at_once(
+async def test_kopf_handlers_can_read_informer_caches(
     kopf: Kopf, kubeconfig: Path, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When kopf runs with caches in a task of their own, its handlers should see them, and kopf end at once and in order."""
+    """When informers run in a task beside kopf, its handlers should see the caches, and kopf should stop promptly and
+    cleanly.
+    """
     program(PAGE, "seen")
     caplog.set_level(logging.INFO)
     loop = asyncio.get_running_loop()
@@ -100,7 +102,9 @@ async def test_both_at_once(
     assert "Activity 'end' succeeded." in [record.getMessage() for record in caplog.records]
 
 
-async def test_caches_that_cannot_sync(kopf: Kopf, kubeconfig: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_kopf_reports_caches_that_cannot_sync(
+    kopf: Kopf, kubeconfig: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """When the caches do not become ready, kopf should say why, and still be able to end."""
     program(PAGE, "seen")
     async with FakeApiServer([PODS, NAMESPACES]) as server:
@@ -140,7 +144,7 @@ def register_publisher(kopf: Any) -> None:
 
 
 @pytest.mark.usefixtures("_examples")
-async def test_before_and_after(kopf: Kopf, kubeconfig: Path) -> None:
+async def test_migration_from_kopf_keeps_the_config_map(kopf: Kopf, kubeconfig: Path) -> None:
     """When an operator moves from kopf to the tutorial's, the ConfigMap should stay as it is."""
     register_publisher(kopf.module)
     from tutorial import run  # type: ignore[import-not-found]  # on the path by the fixture

@@ -1,4 +1,4 @@
-"""The page for those on call is true: what it quotes is what the code says, and it knows every alert."""
+"""The runbook quotes real log messages, and covers every alert."""
 
 from __future__ import annotations
 
@@ -46,20 +46,20 @@ def quoted() -> list[str]:
 
 
 @pytest.mark.parametrize("text", quoted())
-def test_log_lines(text: str) -> None:
+def test_quoted_log_lines_exist_in_the_source(text: str) -> None:
     """When the page quotes a part of a log line, some message of the code should have it."""
     pattern = r"[^\n]{0,9}".join(re.escape(part.strip()) for part in text.split("…"))
     assert re.search(pattern, SOURCE), text
 
 
 @pytest.mark.parametrize("pattern", re.findall(r"grep -E '([^']*)'", page("on-call")))
-def test_greps(pattern: str) -> None:
+def test_grep_patterns_match_messages_in_the_source(pattern: str) -> None:
     """When the page greps the log for something, some message of the code should have each of its alternatives."""
     for one in re.split(r"\|(?![^(]*\))", pattern):
         assert re.search(one, SOURCE), one
 
 
-def test_alerts() -> None:
+def test_runbook_lists_every_alert_in_order() -> None:
     """When there is an alert, the page should say what to do, in the order of the rules."""
     rules = yaml.safe_load((DOCS / "observability" / "alerts.yaml").read_text())["groups"]
     alerts = [rule["alert"] for group in rules for rule in group["rules"] if "alert" in rule]
@@ -67,7 +67,7 @@ def test_alerts() -> None:
     assert named == alerts
 
 
-def test_lines_per_interval() -> None:
+def test_documented_log_limit_matches_the_code() -> None:
     """When the page says how many objects are named, it should be the code's number."""
     from informer.degraded.quarantine_log import LINES
 
@@ -75,7 +75,7 @@ def test_lines_per_interval() -> None:
 
 
 @pytest.mark.real_time
-async def test_confirming_the_fix(shell: Shell) -> None:
+async def test_confirmation_command_fails_until_the_value_is_valid(shell: Shell) -> None:
     """When the new value is still invalid, the page's command should say so at once, and succeed after a real fix."""
     (command,) = [block for block in blocks("on-call", "sh") if "--field-selector" in block]
     names = {"RESOURCE": "nodepools", "NS": "clusters", "NAME": "pool-a", "FIELD": "nodeDrainTimeout"}

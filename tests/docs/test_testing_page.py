@@ -25,7 +25,7 @@ async def server() -> AsyncIterator[FakeApiServer]:
         yield server
 
 
-async def test_a_slow_pod(server: FakeApiServer) -> None:
+async def test_pod_with_a_finalizer_delays_the_drain(server: FakeApiServer) -> None:
     """When an evicted pod has a finalizer, it should stay Terminating and hold up a drain until that is removed."""
     async with server.api_client() as api:
         draining = asyncio.create_task(drain(api, "node-1", force=True))
@@ -36,7 +36,7 @@ async def test_a_slow_pod(server: FakeApiServer) -> None:
         assert (await draining).done
 
 
-async def test_a_failed_node(server: FakeApiServer) -> None:
+async def test_pod_on_an_unreachable_node_is_unconfirmed(server: FakeApiServer) -> None:
     """When the node of a pod with a finalizer is patched to be unreachable, it should report the pod as unconfirmed."""
     server.patch(NODES, "node-1", {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})
     async with server.api_client() as api:
@@ -45,7 +45,7 @@ async def test_a_failed_node(server: FakeApiServer) -> None:
 
 
 @pytest.mark.long
-def test_the_blocking_test() -> None:
+def test_documented_blocking_test_passes() -> None:
     """When the page's plain test runs with the official client, it should pass."""
     pytest.importorskip("kubernetes")
     with FakeApiServer() as server:

@@ -24,7 +24,7 @@ def started(seconds_ago):
     return datetime.now(UTC) - timedelta(seconds=seconds_ago)
 
 
-def test_the_readme():
+def test_readme_example_throttles_only_the_blocked_node():
     """When one node is blocked, the README's pass should retry only that node later, and return its requeue."""
     names, attempts, now = program(README, "one_pass"), [], 0.0
     names["throttle"] = EvictionThrottle(clock=lambda: now)
@@ -40,7 +40,7 @@ def test_the_readme():
     assert names["one_pass"](["free"], evict) == Requeue.DONE
 
 
-def test_a_pass():
+def test_pass_requeues_for_the_nearest_deadline():
     """When nodes fail, expire or near their deadline, the pass should go on and requeue for the nearest deadline."""
     attempts = []
 
@@ -57,15 +57,15 @@ def test_a_pass():
     assert results.requeue.delay <= 10
 
 
-def test_accepted_evictions():
-    """When all evictions are accepted, the pass should return within a minute, long before the node's deadline."""
+def test_pass_requeues_after_a_minute_if_evictions_are_accepted():
+    """When all evictions are accepted, it should requeue after a minute, long before the node's deadline."""
     results = program("throttle", "one_pass")["one_pass"]({"node": started(0)}, lambda _node: [], EvictionThrottle())
     assert results.requeue.delay == 60
 
 
 @pytest.mark.parametrize("other", [RefusalKind.GONE, RefusalKind.REPLACED, RefusalKind.FORBIDDEN])
 @pytest.mark.parametrize("order", [1, -1])
-def test_several_refusals(other, order):
+def test_mixed_rejections_requeue_after_the_interval(other, order):
     """When a PDB blocks one pod and another pod has another problem, both passes should requeue after the interval."""
 
     def evict(_node):
@@ -78,7 +78,7 @@ def test_several_refusals(other, order):
     assert results.requeue.delay == pytest.approx(30, abs=5)
 
 
-def test_the_evict_function():
+def test_evict_continues_after_a_rejection_and_skips_terminating_pods():
     """When an eviction is rejected, the function should go on to the next pod, and skip pods that are terminating."""
     client = pytest.importorskip("kubernetes.client")
     pods = [pod(name, "node") for name in ("a", "terminating", "b")]
@@ -93,7 +93,7 @@ def test_the_evict_function():
     assert sent == [{"preconditions": {"uid": uid}} for uid in "ab"]
 
 
-def test_the_unit_test(monkeypatch):
+def test_documented_unit_test_passes(monkeypatch):
     """When the page's own test is run against its first program, it should pass."""
     monkeypatch.setitem(sys.modules, "drains", SimpleNamespace(**program("throttle", "one_pass")))
     name = "test_a_blocked_node_is_retried_after_30_seconds"
@@ -111,7 +111,7 @@ async def server():
         yield server
 
 
-async def test_evict_once(server):
+async def test_evict_once_requeues_until_the_pdb_is_deleted(server):
     """When a PDB blocks the pod, the function should requeue after 30 s, and evict the pod once the PDB is gone."""
     names, evictions = program("throttle", "evict_once"), FakeEvictions(server)
     names["throttle"] = EvictionThrottle(clock=asyncio.get_running_loop().time)
@@ -123,7 +123,7 @@ async def test_evict_once(server):
     assert evictions.evicted == ["shop/web-1"]
 
 
-async def test_prompt_resumption(server):
+async def test_evictions_resume_as_soon_as_the_pdb_allows(server):
     """When the PDB begins to allow a disruption between two attempts, the loop should finish within two seconds."""
     evictions = FakeEvictions(server)
     async with server.api_client() as api:

@@ -35,15 +35,15 @@ def website(name: str, refresh: str) -> dict[str, Any]:
     }
 
 
-def test_blocks() -> None:
-    """When the blocks of the page stand one after the other, they should be the example."""
+def test_code_blocks_add_up_to_the_example_file() -> None:
+    """When the page's code blocks are concatenated, they should equal the example file."""
     docstring, _, rest = EXAMPLE.read_text().partition("\n\n")
     assert docstring.startswith('"""')
     assert rest == "\n\n".join(PROGRAM)
 
 
 @pytest.mark.long
-def test_the_test_of_the_page(tmp_path: Path) -> None:
+def test_documented_test_passes(tmp_path: Path) -> None:
     """When somebody copies the test at the end and runs the page's command, it should pass."""
     (tmp_path / "tutorial.py").symlink_to(EXAMPLE)
     (tmp_path / "test_tutorial.py").write_text(TEST)
@@ -76,7 +76,7 @@ def names(server: FakeApiServer) -> list[str]:
 
 
 @pytest.mark.usefixtures("running")
-async def test_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_startup_logs_the_documented_line(caplog: pytest.LogCaptureFixture) -> None:
     """When it starts, it should log what the page shows."""
     logged = [f"{one.levelname} {one.name}: {one.getMessage()}" for one in caplog.get_records("setup")]
     (shown,) = blocks("tutorial", "text")[0].splitlines()
@@ -89,8 +89,8 @@ async def test_deleted_config_map_comes_back(running: FakeApiServer) -> None:
     await running.wait_until(lambda: names(running) == ["shop-site"])
 
 
-async def test_deleted_website(running: FakeApiServer) -> None:
-    """When a website is deleted, readable or not, the operator should say so in an Event and let it go."""
+async def test_deleted_website_is_finalized_with_an_event(running: FakeApiServer) -> None:
+    """When a valid or invalid Website is deleted, it should record an Event and remove the finalizer."""
     for name in ("shop", "blog"):
         running.patch(WEBSITES, name, {"metadata": {"finalizers": ["example.test/domain"]}}, namespace="default")
         running.delete(WEBSITES, name, namespace="default")
@@ -100,8 +100,8 @@ async def test_deleted_website(running: FakeApiServer) -> None:
     assert sorted(closed) == [f"default/{name} is closed, and its domain is free" for name in ("blog", "shop")]
 
 
-async def test_turns_bad(running: FakeApiServer) -> None:
-    """When a good website turns bad, its ConfigMap should stay as it is."""
+async def test_config_map_is_kept_if_its_website_becomes_invalid(running: FakeApiServer) -> None:
+    """When a Website becomes invalid, it should leave the ConfigMap unchanged."""
     before = running.objects(CONFIG_MAPS)
     running.patch(WEBSITES, "shop", {"spec": {"refresh": "1"}}, namespace="default")
     await asyncio.sleep(100)
@@ -111,7 +111,7 @@ async def test_turns_bad(running: FakeApiServer) -> None:
 @pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.skipif(shutil.which("kubectl") is None, reason="kubectl is not installed")
-async def test_commands(tmp_path: Path) -> None:
+async def test_shell_commands_work_as_documented(tmp_path: Path) -> None:
     """When somebody types what the page says, with the small cluster and kubectl, it should end as the page says."""
     _, cluster, export, _crd, create, start, play, _ = blocks("tutorial", "sh")
     (tmp_path / "docs").symlink_to(DOCS)

@@ -13,7 +13,7 @@ from tests.docs.pages import page
 from tests.models.reading import read
 
 
-def test_null_and_absent_lists() -> None:
+def test_null_and_absent_lists_are_read_as_documented() -> None:
     """When a list is null or absent, each attribute in the page's table should get the value that its row states."""
     rows = [line for line in page("howto/typed").splitlines() if line.startswith("| `zones:")]
     assert len(rows) == 3

@@ -24,7 +24,7 @@ STUCK = {
 
 
 @pytest.mark.long
-def test_blocking(capsys) -> None:
+def test_blocking_wait_reports_a_completed_or_failed_job(capsys) -> None:
     """When the Job has completed it should print the time, and when it has failed it should raise."""
     client = pytest.importorskip("kubernetes.client")
     wait_for_migration = program("waiting", "wait_for_migration")["wait_for_migration"]
@@ -37,7 +37,7 @@ def test_blocking(capsys) -> None:
             wait_for_migration(client.BatchV1Api(api))
 
 
-async def test_rollout() -> None:
+async def test_paused_stuck_and_finished_rollouts_are_distinguished() -> None:
     """When a rollout is paused, stuck or done, it should tell these apart."""
     check_rollout = program("waiting", "check_rollout")["check_rollout"]
     async with FakeApiServer([DEPLOYMENTS]) as server, server.api_client() as api:
@@ -48,7 +48,7 @@ async def test_rollout() -> None:
             assert await check_rollout(api) == expected
 
 
-async def test_message() -> None:
+async def test_quoted_timeout_message_is_the_real_one() -> None:
     """When the page quotes the message of a timeout, it should be the real one."""
     waiting = {"reason": "ImagePullBackOff", "message": 'Back-off pulling image "web:9"'}
     status = {
@@ -70,7 +70,7 @@ def pod(name, status, app="web", **metadata):
     return {"metadata": {"name": name, "namespace": "shop", "labels": {"app": app}, **metadata}, "status": status}
 
 
-async def test_pods_by_label() -> None:
+async def test_wait_for_pods_needs_enough_ready_pods() -> None:
     """When pods are missing, terminating or have ended, it should wait until enough other pods exist and all are Ready."""
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
@@ -97,7 +97,7 @@ async def test_pods_by_label() -> None:
         assert await wait_for_pods(api, "app=web") == ["a", "b"]
 
 
-async def test_no_pods() -> None:
+async def test_wait_for_pods_fails_without_pods_or_permission() -> None:
     """When no pod matches, it should time out after five minutes, and when it may not list pods, it should fail early."""
     wait_for_pods = program("waiting", "wait_for_pods")["wait_for_pods"]
     async with FakeApiServer([PODS]) as server, server.api_client() as api:
@@ -110,7 +110,7 @@ async def test_no_pods() -> None:
             await wait_for_pods(api, "app=web")
 
 
-async def test_operator() -> None:
+async def test_website_condition_tracks_the_rollout() -> None:
     """When the Deployment's status changes, the Website's condition should follow without a requeue."""
     add_website_controller = program("waiting", "add_website_controller")["add_website_controller"]
     async with FakeApiServer([WEBSITES, DEPLOYMENTS, EVENTS]) as server:

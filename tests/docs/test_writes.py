@@ -22,15 +22,15 @@ async def server():
         yield server
 
 
-async def test_publish(server):
+async def test_publish_creates_an_owned_config_map_and_a_status(server):
     """When the first program runs, the Website should own a ConfigMap and have a status."""
     await once(server, program("writes", "publish")["publish"])
     assert owners(server.get(CONFIG_MAPS, "a", namespace="shop")) == ["a"]
     assert server.objects(WEBSITES)[0]["status"]["domain"] == "a.test"
 
 
-async def test_add_alias(server):
-    """When a person edits the list during a run, both items should be there in the end."""
+async def test_add_alias_keeps_a_concurrently_added_item(server):
+    """When a user edits the list during a reconcile, it should end up with both items."""
 
     async def reconcile(obj, context):
         if "aliases" not in obj["spec"]:
@@ -42,7 +42,7 @@ async def test_add_alias(server):
     assert server.objects(WEBSITES)[0]["spec"]["aliases"] == ["mine", "www"]
 
 
-async def test_make_room(server):
+async def test_make_room_cordons_the_node_and_scales_the_deployment(server):
     """When other objects are patched, the node should be cordoned and the Deployment scaled."""
     server.create(NODES, {"metadata": {"name": "node-1"}})
     server.create(DEPLOYMENTS, {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": 1}})
@@ -53,7 +53,7 @@ async def test_make_room(server):
     ]
 
 
-async def test_an_object_of_someone_else(server):
+async def test_patch_object_neither_creates_nor_adopts(server):
     """When a Deployment is missing, a patch should raise 404, and once it exists, add a label but no owner."""
 
     async def label(_website, context):
@@ -70,7 +70,7 @@ async def test_an_object_of_someone_else(server):
     assert "ownerReferences" not in deployment["metadata"]
 
 
-async def test_shared_object(server):
+async def test_deleted_website_removes_only_its_own_shared_key(server):
     """When one of two Websites is deleted, it should remove only its own key from the shared ConfigMap."""
     server.create(WEBSITES, website("b"))
     names = program("howto/ownership", "remove_entry")
@@ -87,7 +87,7 @@ async def test_shared_object(server):
 
 
 @pytest.mark.parametrize(("call", "ports"), tables(page("writes"))["Status"])
-async def test_status_table(server, call, ports):
+async def test_status_patches_give_the_documented_results(server, call, ports):
     """When a call from the table of status patches is made, it should leave the ports that the table shows."""
 
     async def reconcile(_website, context):
@@ -98,7 +98,7 @@ async def test_status_table(server, call, ports):
     assert server.objects(WEBSITES)[0]["status"]["ports"] == json.loads(ports.strip("`"))
 
 
-async def test_remove_taint(server):
+async def test_remove_taint_raises_if_the_taints_have_changed(server):
     """When the taints have changed since the Node was read, the page's function should raise and remove no other one."""
     a, b, c = ({"key": key, "effect": "NoSchedule"} for key in "abc")
     stale = KubeObject.parse(

@@ -89,8 +89,12 @@ async def retiring(**spec: Any) -> AsyncIterator[tuple[Simulation, dict[str, flo
 
 @pytest.mark.long
 @pytest.mark.parametrize(("limit", "seconds"), [("20s", 20.5), ("0", 200.75)])
-async def test_a_volume_that_is_slow(limit: str, seconds: float, caplog: pytest.LogCaptureFixture) -> None:
-    """When a volume takes longer than the pods may, the machine should stay on for as long as the pool allows for volumes."""
+async def test_machine_stays_on_until_volumes_detach_or_time_out(
+    limit: str, seconds: float, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a volume stays attached past the drain timeout, it should keep the machine on for up to the pool's volume
+    timeout.
+    """
     async with retiring(replicas=0, nodeDrainTimeout="5s", nodeVolumeDetachTimeout=limit) as (server, off):
         server.pod("n0", detaches_after=200)
         await asyncio.sleep(300)
@@ -112,7 +116,7 @@ async def test_a_pool_keeps_the_cordon_of_someone_else() -> None:
         assert (server.cordoned("n0"), len(server.asked)) == (True, 1)
 
 
-async def test_a_pool_that_is_scaled_up_again() -> None:
+async def test_scaling_up_during_a_drain_uncordons_the_node() -> None:
     """When a pool needs its node again before that is drained, the node should be uncordoned and stay."""
     async with retiring(replicas=0) as (server, off):
         server.budget("web", 0)
@@ -126,8 +130,8 @@ async def test_a_pool_that_is_scaled_up_again() -> None:
         assert (server.cordoned("n0"), server.evicted, off) == (False, [], {})
 
 
-async def test_a_pool_that_turns_unreadable() -> None:
-    """When a pool cannot be read any more during a drain, nothing more should be evicted until it is fixed."""
+async def test_drain_pauses_while_its_pool_is_quarantined() -> None:
+    """When a NodePool becomes invalid during a drain, it should evict nothing until the NodePool is fixed."""
     async with retiring(replicas=0) as (server, off):
         server.budget("web", 0)
         server.pod("n0")
@@ -163,8 +167,10 @@ def collector() -> ModuleType:
     return example("collector")
 
 
-async def test_orphans(server: FakeApiServer, collector: ModuleType, caplog: pytest.LogCaptureFixture) -> None:
-    """When an owner cannot be read, nothing should be removed; when all can be read, exactly the orphans should."""
+async def test_collector_removes_orphans_only_if_all_owners_are_valid(
+    server: FakeApiServer, collector: ModuleType, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When an owner is quarantined, it should remove nothing, and once all are valid, exactly the orphans."""
     caplog.set_level(logging.WARNING, "collector")
     owned, unreadable = pool(server, "pool-a"), pool(server, "bad", "1")
     cloud = Machines(
@@ -189,7 +195,7 @@ async def test_orphans(server: FakeApiServer, collector: ModuleType, caplog: pyt
     assert [machine.id for machine in cloud.left] == ["m-owned", "m-bad"]
 
 
-async def test_an_object_without_a_key(server: FakeApiServer, collector: ModuleType) -> None:
+async def test_collector_removes_nothing_if_an_owner_has_no_key(server: FakeApiServer, collector: ModuleType) -> None:
     """When an owner cannot even be identified, nothing should be removed."""
     pool(server, "pool-a")
     server.put_raw(NODEPOOLS, "nameless", lambda version: b'{"metadata":{"resourceVersion":"%s"}}' % version.encode())
@@ -202,7 +208,7 @@ async def test_an_object_without_a_key(server: FakeApiServer, collector: ModuleT
     assert len(cloud.left) == 1
 
 
-async def test_a_cache_that_is_behind(server: FakeApiServer, collector: ModuleType) -> None:
+async def test_collector_confirms_a_missing_owner_with_the_server(server: FakeApiServer, collector: ModuleType) -> None:
     """When the cache has not heard of a new owner, the server should be asked before its machine is removed."""
     async with server.api_client() as api, InformerFactory(api) as factory:
         pools = factory.informer(NODEPOOLS)
@@ -231,8 +237,10 @@ async def test_a_cache_that_is_behind(server: FakeApiServer, collector: ModuleTy
 
 
 @pytest.mark.ticking_too
-async def test_a_drain_that_its_deadline_ends() -> None:
-    """When a budget blocks a node, condition and gauges should say so; the deadline should be counted once, and end the gauges."""
+async def test_drainer_reports_a_blocked_and_then_timed_out_drain() -> None:
+    """When a PDB blocks a drain, it should show that in the condition and gauges, and at the deadline count one timeout
+    and clear the gauges.
+    """
     drainer, registry = example("drainer"), CollectorRegistry()
     value, options = registry.get_sample_value, InformerOptions(registry=registry)
     async with Simulation() as server, server.api_client() as api:
@@ -260,8 +268,10 @@ async def test_a_drain_that_its_deadline_ends() -> None:
 # ---------------------------------------------------------------------- maintenance.py
 
 
-async def test_one_pass_over_the_cluster() -> None:
-    """When nodes are free, blocked, in a hurry and of an unreadable object, each should get its own pace from one cadence."""
+async def test_maintenance_paces_each_node_separately() -> None:
+    """When nodes are free, blocked, near their deadline or selected by an invalid object, one singleton should handle
+    each on its own schedule.
+    """
     program = example("maintenance")
 
     clock = asyncio.get_running_loop().time

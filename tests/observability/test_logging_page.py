@@ -72,7 +72,7 @@ def fields(path: Path) -> Iterator[str]:
 
 
 @pytest.mark.long
-def test_loggers() -> None:
+def test_page_lists_exactly_the_librarys_loggers() -> None:
     """When the page is read, it should name each logger of the library and no other."""
     assert [row[0].strip("`") for row in table("Logger")] != []
     assert {row[0].strip("`") for row in table("Logger")} == {name for path in SOURCES for name in loggers(path)}
@@ -80,7 +80,7 @@ def test_loggers() -> None:
 
 
 @pytest.mark.long
-def test_fields() -> None:
+def test_page_lists_every_log_field_with_its_loggers() -> None:
     """When the page is read, it should name each field that a record is given, and which loggers give it."""
     given: dict[str, set[str]] = {"api_server": set()}  # by a filter, to all
     for path in SOURCES:
@@ -92,15 +92,15 @@ def test_fields() -> None:
     assert {row[0].strip("`"): set(re.findall(r"`([\w.]+)`", row[1])) for row in table("Field")} == given
 
 
-def test_no_field_hides_a_records_own() -> None:
-    """When a record is given a field, it should be none that logging itself uses, which would raise."""
+def test_log_fields_do_not_collide_with_log_record_attributes() -> None:
+    """When the library adds a field to a log record, it should not use a name that `logging` reserves."""
     own = set(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
     assert own.isdisjoint(row[0].strip("`") for row in table("Field"))
 
 
 @pytest.mark.parametrize("word", ["first", "reminder", "recovered"])
-async def test_words(word: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When an object is bad for a while and then mended, the records should have the words that the page names."""
+async def test_quarantine_event_has_the_documented_values(word: str, caplog: pytest.LogCaptureFixture) -> None:
+    """When an object is invalid for a while and then fixed, it should log the documented `quarantine_event` values."""
     source = FakeListerWatcher(Resource("example.test", "v1", "widgets", kind="Widget"))
     source.create("a", {"timeout": "1"})
     import asyncio

@@ -77,7 +77,7 @@ def rows(text: str) -> dict[str, tuple[str, frozenset[str], str]]:
     return found
 
 
-def test_the_page() -> None:
+def test_page_lists_every_metric_with_its_type_and_labels() -> None:
     """When the page of metrics is read, it should have each metric, with its type, its labels and a description."""
     expected = {name: (kind, labels - COMMON - CONTROLLERS) for name, (kind, _, labels) in FAMILIES.items()}
     described = {name: row[:2] for name, row in rows((DOCS / "metrics.md").read_text()).items() if row[2]}
@@ -92,7 +92,7 @@ def test_help_text_equals_the_description_in_the_manual(name: str) -> None:
     assert help_text == re.sub(r"\[(.*?)\]\(.*?\)", r"\1", description).replace("`", "")
 
 
-def test_labels_of_informers() -> None:
+def test_metrics_have_the_documented_common_labels() -> None:
     """When the page says that all metrics of informers share two labels, and those of controllers one, it should be so."""
     for name, (_, _, labels) in FAMILIES.items():
         assert labels >= COMMON or labels & CONTROLLERS or name.startswith("eviction"), name
@@ -138,8 +138,10 @@ def in_full(expression: str) -> str:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
-def test_alert(rule: dict[str, Any]) -> None:
-    """When an alert is read, it should ask for metrics and labels that exist, wait, and say what to do and where to read."""
+def test_alert_is_complete_and_uses_existing_metrics(rule: dict[str, Any]) -> None:
+    """When an alert is defined, it should use existing metrics and labels, and have a `for` duration, a description and
+    a runbook.
+    """
     templates = set(re.findall(r"\$labels\.(\w+)", json.dumps(rule["annotations"])))
     check(in_full(rule["expr"]), extra=templates)
     for query in re.findall(r"`(.*?)`", rule["annotations"]["description"]):
@@ -154,14 +156,16 @@ def test_alert(rule: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
-def test_runbook(rule: dict[str, Any]) -> None:
+def test_runbook_link_of_an_alert_exists(rule: dict[str, Any]) -> None:
     """When an alert names its page, the manual should have that page and heading."""
     page, heading = rule["annotations"]["runbook"].split("#")
     assert re.search(rf"(?im)^#+ {heading.replace('-', ' ')}$", (DOCS.parent / page).read_text())
 
 
-def test_alerts_cover() -> None:
-    """When something goes wrong for long, there should be an alert: unreadable, stale, failing, behind, blocked."""
+def test_alerts_cover_every_lasting_failure() -> None:
+    """When a metric shows quarantined objects, a stale or failing informer, a backlog or a blocked eviction, it should
+    have an alert.
+    """
     text = " ".join(in_full(rule["expr"]) for rule in RULES)
     assert names(text) >= {
         "informer_quarantined_objects",
@@ -175,12 +179,12 @@ def test_alerts_cover() -> None:
 
 
 @pytest.mark.parametrize("result", re.findall(r"result=~\"([^\"]*)\"", ALERTS.read_text())[0].split("|"))
-def test_results_in_alerts(result: str) -> None:
-    """When an alert names a kind of refusal, it should be one."""
+def test_alerts_name_only_existing_refusal_kinds(result: str) -> None:
+    """When an alert selects an eviction result, it should be a `RefusalKind`."""
     assert result in {*RefusalKind}
 
 
-def test_staleness() -> None:
+def test_documented_stale_threshold_matches_the_informer() -> None:
     """When an alert and the pages name the seconds after which an informer is stale, they should be the informer's."""
     from informer import InformerOptions
     from informer.listerwatcher.timeouts import WATCH_GRACE
@@ -209,7 +213,7 @@ def promtool(directory: Path, *command: str) -> None:
 @pytest.mark.parametrize(
     "command", [["check", "rules", "alerts.yaml"], ["test", "rules", "alerts_test.yaml"]], ids=["check", "test"]
 )
-def test_promtool(command: list[str], tmp_path: Path) -> None:
+def test_promtool_accepts_the_rules_and_their_tests(command: list[str], tmp_path: Path) -> None:
     """When Prometheus reads the rules, it should take them, and they should fire as their own tests say."""
     tests = Path(__file__).with_name("alerts_test.yaml")
     (tmp_path / tests.name).write_text(tests.read_text())
@@ -217,8 +221,8 @@ def test_promtool(command: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.real_time
-def test_the_alert_of_a_drainer(tmp_path: Path) -> None:
-    """When a drain's deadline ends it, the rule of the page about evictions should fire, and no longer than it says."""
+def test_drain_timeout_alert_fires_for_an_hour(tmp_path: Path) -> None:
+    """When a drain times out, the alert in eviction.md should fire, and resolve after an hour."""
     (block,) = re.findall(r"^```yaml\n(.*?)^```$", (DOCS / "eviction.md").read_text(), re.MULTILINE | re.DOTALL)
     rules = {"groups": [{"name": "drainer", "rules": yaml.safe_load(block)}]}
     (tmp_path / "drainer.yaml").write_text(yaml.safe_dump(rules))
@@ -240,7 +244,7 @@ def test_the_alert_of_a_drainer(tmp_path: Path) -> None:
     promtool(tmp_path, "test", "rules", "generated.yaml")
 
 
-def test_gauges_of_a_blocked_node() -> None:
+def test_gauges_omit_a_node_between_its_interval_and_next_attempt() -> None:
     """When a node's interval is over, the gauges should not have it until the next attempt, and then with its whole age."""
     time, registry = 0.0, CollectorRegistry()
     throttle = EvictionThrottle(interval=30, clock=lambda: time)
@@ -311,8 +315,12 @@ def fires(directory: Path, input_series: list[dict[str, str]], expected: set[str
 @pytest.mark.parametrize("outcomes", [["503"], ["503", "ConnectionError"]], ids=" and ".join)
 @pytest.mark.parametrize("retry_after", [None, 60.0], ids=lambda seconds: f"Retry-After {seconds}")
 @pytest.mark.parametrize("latency", [0, 10], ids=lambda seconds: f"{seconds} s each")
-def test_requests_that_fail(latency: float, retry_after: float | None, outcomes: list[str], tmp_path: Path) -> None:
-    """When requests fail for long, at whatever pace, exactly one alert should fire: another one if it is live at times."""
+def test_lasting_request_failures_fire_exactly_one_alert(
+    latency: float, retry_after: float | None, outcomes: list[str], tmp_path: Path
+) -> None:
+    """When requests keep failing, it should fire only InformerFailing, or only InformerRequestsRefused if the informer
+    is sometimes live.
+    """
     times = failures(latency, retry_after)
     fires(tmp_path, scraped(times, lambda time: time < BEGIN, outcomes), {"InformerFailing"})
     seldom = scraped(times, lambda time: time < BEGIN or time % 300 == 0, outcomes)
@@ -333,7 +341,7 @@ def test_requests_that_fail(latency: float, retry_after: float | None, outcomes:
     ],
 )
 @pytest.mark.parametrize("latency", [0, 10], ids=lambda seconds: f"{seconds} s each")
-def test_an_outage_that_ends(latency: float, minutes: float, expected: set[str], tmp_path: Path) -> None:
+def test_alerts_resolve_after_an_outage(latency: float, minutes: float, expected: set[str], tmp_path: Path) -> None:
     """When an outage ends, nothing should fire after it, and nothing at all for a short one."""
     times = failures(latency, minutes=minutes)
     fires(tmp_path, scraped(times, lambda time: not BEGIN <= time < BEGIN + 60 * minutes, ["503"]), expected)
@@ -342,7 +350,7 @@ def test_an_outage_that_ends(latency: float, minutes: float, expected: set[str],
 @pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.parametrize("period", [240, 600, 3600])
-def test_hiccups(period: int, tmp_path: Path) -> None:
+def test_occasional_watch_failures_fire_no_alert(period: int, tmp_path: Path) -> None:
     """When a watch is cut now and then, for ever, no alert should fire."""
     times = [float(time) for time in range(BEGIN, END, period)]
     fires(tmp_path, scraped(times, lambda _: True, ["ConnectionError"]), set())
@@ -359,7 +367,7 @@ def test_dashboard_is_generated() -> None:
     assert json.loads(DASHBOARD.read_text()) == module.dashboard(), f"run python {path}"
 
 
-def test_dashboard() -> None:
+def test_dashboard_shows_every_metric_without_overlapping_panels() -> None:
     """When Grafana reads the dashboard, its panels should not overlap, and ask for metrics and labels that exist."""
     dashboard = json.loads(DASHBOARD.read_text())
     panels = dashboard["panels"]

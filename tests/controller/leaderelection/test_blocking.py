@@ -15,8 +15,10 @@ from tests.controller.operating import CONFIG_MAPS, EVENTS, LEASES, WEBSITES, op
 
 @pytest.mark.long
 @pytest.mark.real_time
-async def test_the_run_that_blocks_is_named() -> None:
-    """When a driver blocks the loop until the process has to end, the reason should name the run, its function and the cure."""
+async def test_fatal_reason_names_the_blocking_reconcile() -> None:
+    """When a reconcile blocks the event loop until `on_fatal` is called, it should name the reconcile, its function and
+    the fix.
+    """
     reasons: list[str] = []
     ended = threading.Event()
 
@@ -39,7 +41,7 @@ async def test_the_run_that_blocks_is_named() -> None:
     assert "asyncio.to_thread" in reason
 
 
-async def test_an_outage_is_no_blocked_loop() -> None:
+async def test_outage_is_not_blamed_on_a_blocked_loop() -> None:
     """When the loop was blocked once without harm, and later the server goes away, the error should not blame the loop."""
     async with FakeApiServer([LEASES]) as server, server.api_client() as api:
         with pytest.raises(NotLeaderError) as raised:

@@ -1,4 +1,4 @@
-"""Leader election over HTTP, with both clients; what meets what in which order is for `test_leaderelection_simulation.py`."""
+"""Leader election over HTTP, with both clients. `test_leaderelection_simulation.py` covers random orders of events."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ async def candidates(*apis: Any, **settings: Any) -> AsyncIterator[list[Candidat
         await asyncio.gather(*(one.task for one in made), return_exceptions=True)
 
 
-async def test_one_leads_and_the_next_follows(server: FakeApiServer, api: Any) -> None:
+async def test_standby_takes_over_a_released_lease(server: FakeApiServer, api: Any) -> None:
     """When a leader ends, it should release the lease, and a standby should lead within `retry_period`."""
     async with candidates(api, api) as both:
         await asyncio.sleep(60)
@@ -107,8 +107,8 @@ async def test_one_leads_and_the_next_follows(server: FakeApiServer, api: Any) -
 
 
 @pytest.mark.parametrize("error", [ValueError("a bug"), asyncio.CancelledError(), KeyboardInterrupt()])
-async def test_a_body_that_raises(server: FakeApiServer, api: Any, error: BaseException) -> None:
-    """When the body raises, the lease should be released all the same, and the error go on as it is."""
+async def test_lease_is_released_if_the_block_raises(server: FakeApiServer, api: Any, error: BaseException) -> None:
+    """When the `lead` block raises, it should release the Lease and propagate the same exception."""
     with pytest.raises(type(error)) as caught:
         async with LeaderElector(api, "operator").lead():
             raise error
@@ -116,7 +116,7 @@ async def test_a_body_that_raises(server: FakeApiServer, api: Any, error: BaseEx
     assert lease(server)["holderIdentity"] == ""
 
 
-async def test_the_record(server: FakeApiServer, api: Any) -> None:
+async def test_lease_has_the_fields_that_client_go_writes(server: FakeApiServer, api: Any) -> None:
     """When a Go program reads the lease, it should find what client-go writes, field for field."""
     hold(server, "")
     async with LeaderElector(api, "operator", identity="me").lead():
@@ -141,8 +141,8 @@ async def test_the_record(server: FakeApiServer, api: Any) -> None:
     }
 
 
-async def test_metadata_is_kept(server: FakeApiServer, api: Any) -> None:
-    """When somebody has labelled the lease, renewals should keep the label, and a new one should cost no leadership."""
+async def test_renewals_keep_the_labels_of_the_lease(server: FakeApiServer, api: Any) -> None:
+    """When another client labels the Lease, it should keep both the label and the leadership."""
     hold(server, "")
     async with LeaderElector(api, "operator").lead():
         server.patch(LEASES, "operator", {"metadata": {"labels": {"team": "shop"}}}, namespace="default")
@@ -152,8 +152,8 @@ async def test_metadata_is_kept(server: FakeApiServer, api: Any) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("renewing", [True, False])
-async def test_a_lease_of_another_process(server: FakeApiServer, api: Any, renewing: bool) -> None:
-    """When another process holds the lease, it should be waited for as long as it renews, and its own duration after that."""
+async def test_standby_waits_for_the_holders_lease_duration(server: FakeApiServer, api: Any, renewing: bool) -> None:
+    """When another process holds the Lease, it should wait for that holder's duration after the last renewal."""
     hold(server, seconds=30)
     start = now()
     async with candidates(api) as [standby]:
@@ -188,7 +188,9 @@ TROUBLES: dict[str, faults.Fault] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("trouble", TROUBLES)
-async def test_renewals_that_fail(server: FakeApiServer, api: Any, trouble: str) -> None:
+async def test_leader_survives_renewal_failures_within_the_deadline(
+    server: FakeApiServer, api: Any, trouble: str
+) -> None:
     """When renewals fail for less than the deadline, in whatever way, the leader should stay."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
@@ -200,8 +202,8 @@ async def test_renewals_that_fail(server: FakeApiServer, api: Any, trouble: str)
         assert leader.until is None
 
 
-async def test_an_outage(server: FakeApiServer, api: Any) -> None:
-    """When no renewal succeeds until the deadline, the body should be cancelled then, and the lease be left to run out."""
+async def test_outage_cancels_the_block_at_the_renew_deadline(server: FakeApiServer, api: Any) -> None:
+    """When no renewal succeeds before the deadline, it should cancel the `lead` block and let the Lease expire."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         [*_, renewal] = server.requests
@@ -230,7 +232,7 @@ async def slow_answer(exchange: faults.Exchange, proceed: faults.Proceed) -> Non
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["held", "dropped", "answers lost", "refused"])
-async def test_stalls(server: FakeApiServer, kind: str) -> None:
+async def test_leader_survives_a_stall_that_ends_before_the_deadline(server: FakeApiServer, kind: str) -> None:
     """When the server stalls at any moment, and is back just before the renew deadline or sooner, the leader should stay."""
 
     async def stall(exchange: faults.Exchange, proceed: faults.Proceed) -> None:
@@ -255,7 +257,7 @@ async def test_stalls(server: FakeApiServer, kind: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [faults.Delay(2.5), faults.Delay(4.5), slow_answer], ids=["2.5", "4.5", "answer"])
-async def test_a_slow_server(server: FakeApiServer, api: Any, fault: faults.Fault) -> None:
+async def test_leader_survives_overlapping_slow_renewals(server: FakeApiServer, api: Any, fault: faults.Fault) -> None:
     """When every request takes longer than `retry_period`, overlapping attempts should not get in each other's way."""
     async with LeaderElector(api, "operator").lead() as leadership:
         rule = server.faults.add(match(resource=LEASES), fault, times=None)
@@ -265,8 +267,12 @@ async def test_a_slow_server(server: FakeApiServer, api: Any, fault: faults.Faul
     await server.wait_until(lambda: server.open_connections == 0, timeout=10)
 
 
-async def test_a_late_answer(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a renewal is answered just before the deadline and later attempts not at all, it should count, and be logged as late."""
+async def test_response_just_before_the_deadline_renews_the_lease(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When only the first renewal attempt gets a response, just before the deadline, it should stay the leader and log
+    the delay once.
+    """
     async with LeaderElector(api, "operator").lead() as leadership:
         server.faults.add(match("update", LEASES), faults.Delay(7.9))
         rule = server.faults.add(match("get", LEASES), faults.NoAnswer(), times=None)
@@ -276,7 +282,7 @@ async def test_a_late_answer(server: FakeApiServer, api: Any, caplog: pytest.Log
     assert caplog.text.count("tries again: no answer") == 1
 
 
-async def test_many_refused_writes(server: FakeApiServer) -> None:
+async def test_leader_recognizes_its_record_after_many_rejected_writes(server: FakeApiServer) -> None:
     """When reads work and a hundred writes in a row fail before the deadline, the leader should still know its own record."""
     async with server.api_client() as api, LeaderElector(api, "operator", retry_period=0.05).lead() as leadership:
         rule = server.faults.add(match("update", LEASES), TROUBLES["503"], times=110)
@@ -285,8 +291,10 @@ async def test_many_refused_writes(server: FakeApiServer) -> None:
         assert rule.left == 0
 
 
-async def test_few_attempts(server: FakeApiServer, caplog: pytest.LogCaptureFixture) -> None:
-    """When every renewal is refused, there should be at most ten attempts, and one log line for each kind of request."""
+async def test_rejected_renewals_cause_few_requests_and_log_lines(
+    server: FakeApiServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When every renewal is rejected, it should make at most ten attempts, and log once for each kind of request."""
     with pytest.raises(NotLeaderError):
         async with server.api_client() as api, LeaderElector(api, "operator").lead():
             rule = server.faults.add(match(resource=LEASES), TROUBLES["429"], times=None)
@@ -295,8 +303,8 @@ async def test_few_attempts(server: FakeApiServer, caplog: pytest.LogCaptureFixt
     assert caplog.text.count("could not renew") == 2
 
 
-async def test_a_slow_renewal(server: FakeApiServer, api: Any) -> None:
-    """When the answer of the last renewal was slow, the deadline should count from when the request was sent."""
+async def test_deadline_counts_from_when_the_renewal_was_sent(server: FakeApiServer, api: Any) -> None:
+    """When the response to the last renewal was slow, it should count the deadline from when the request was sent."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         server.faults.add(match("update", LEASES), slow_answer)
@@ -307,8 +315,8 @@ async def test_a_slow_renewal(server: FakeApiServer, api: Any) -> None:
         assert leader.until == pytest.approx(server.requests[renewed].time + 10, abs=0.01)
 
 
-async def test_a_slow_first_sight(server: FakeApiServer, api: Any) -> None:
-    """When a standby hears late of a lease, its duration should count from then: it may have been renewed meanwhile."""
+async def test_standby_counts_the_duration_from_the_response(server: FakeApiServer, api: Any) -> None:
+    """When a standby's first read of the Lease is slow, it should count the Lease's duration from the response."""
     hold(server)
     server.faults.add(match("get", LEASES), faults.Delay(4))
     start = now()
@@ -319,7 +327,9 @@ async def test_a_slow_first_sight(server: FakeApiServer, api: Any) -> None:
 
 
 async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> None:
-    """When the body had to be cancelled, its threads may still write: the lease should run out, though it could be released."""
+    """When the `lead` block was cancelled at the deadline, it should let the Lease expire, because threads may still
+    write.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         end = server.requests[-1].time + 9.99
@@ -331,8 +341,10 @@ async def test_a_lost_lease_is_not_released(server: FakeApiServer, api: Any) -> 
 
 
 @pytest.mark.parametrize("steps", range(6))
-async def test_cancelled_again_at_the_end(server: FakeApiServer, api: Any, steps: int) -> None:
-    """When the caller is cancelled a second time, at any step of the end, a lease that is to run out should not be released."""
+async def test_second_cancellation_does_not_release_a_kept_lease(server: FakeApiServer, api: Any, steps: int) -> None:
+    """When the caller is cancelled twice after `keep_lease`, at any step of the cleanup, it should not release the
+    Lease.
+    """
     async with candidates(api) as (one,):
         await asyncio.sleep(5)
         assert one.leadership is not None
@@ -345,8 +357,8 @@ async def test_cancelled_again_at_the_end(server: FakeApiServer, api: Any, steps
     assert lease(server)["holderIdentity"] == one.elector.identity
 
 
-async def test_another_holder(server: FakeApiServer, api: Any) -> None:
-    """When another process has taken the lease, which takes a deleted one, the leader should end with the next renewal."""
+async def test_leader_stops_if_another_process_holds_the_lease(server: FakeApiServer, api: Any) -> None:
+    """When the Lease is deleted and another process recreates it, it should raise NotLeaderError at the next renewal."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         server.delete(LEASES, "operator", namespace="default")
@@ -358,7 +370,7 @@ async def test_another_holder(server: FakeApiServer, api: Any) -> None:
         assert lease(server)["holderIdentity"] == "go"
 
 
-async def test_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
+async def test_leader_recreates_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
     """When somebody deletes the lease and nobody takes it, the leader should make it again and go on."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
@@ -369,7 +381,7 @@ async def test_a_deleted_lease(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.long
-async def test_one_identity_for_two(server: FakeApiServer, api: Any) -> None:
+async def test_only_one_of_two_processes_with_the_same_identity_leads(server: FakeApiServer, api: Any) -> None:
     """When two processes have the same identity, such as a restarted container, they should not both lead."""
     async with candidates(api, api, identity="pod-0") as both:
         await asyncio.sleep(60)
@@ -377,8 +389,8 @@ async def test_one_identity_for_two(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.long
-async def test_lost_answers(server: FakeApiServer, api: Any) -> None:
-    """When the API server gets every second renewal and the answer is lost, the leader should stay."""
+async def test_leader_survives_lost_responses(server: FakeApiServer, api: Any) -> None:
+    """When renewals are stored but their responses are repeatedly lost, it should stay the leader."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         for _ in range(10):
@@ -388,7 +400,7 @@ async def test_lost_answers(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_a_client_whose_connections_are_all_taken(server: FakeApiServer, package: str) -> None:
+async def test_lease_is_renewed_despite_an_exhausted_connection_pool(server: FakeApiServer, package: str) -> None:
     """When no connection of the caller's client is free or alive, the lease should be renewed all the same."""
     async with open_client(package, server.url, connection_pool_maxsize=1) as api:
         server.faults.add(match("list", LEASES), faults.NoAnswer())
@@ -406,8 +418,8 @@ async def test_a_client_whose_connections_are_all_taken(server: FakeApiServer, p
         await asyncio.wait([silent])
 
 
-async def test_a_client_that_is_wrapped(server: FakeApiServer, api: Any) -> None:
-    """When the client is an object that passes everything on, it should do, with the connections that it has."""
+async def test_elector_accepts_a_wrapped_client(server: FakeApiServer, api: Any) -> None:
+    """When the client is a delegating wrapper, it should hold the Lease and leave the wrapped client usable."""
 
     class Wrapper:
         def __init__(self) -> None:
@@ -423,7 +435,7 @@ async def test_a_client_that_is_wrapped(server: FakeApiServer, api: Any) -> None
 
 
 @pytest.mark.long
-async def test_a_connection_that_goes_silent(server: FakeApiServer, api: Any) -> None:
+async def test_silent_connection_is_replaced_before_the_deadline(server: FakeApiServer, api: Any) -> None:
     """When the connection of the renewals goes silent, the next one should get through in time over a new one."""
     async with candidates(api) as [leader]:
         for _ in range(5):
@@ -433,8 +445,8 @@ async def test_a_connection_that_goes_silent(server: FakeApiServer, api: Any) ->
         assert leader.until is None
 
 
-async def test_no_connection_is_left(server: FakeApiServer, api: Any) -> None:
-    """When `lead` is over, also as a standby, its connections should be closed."""
+async def test_connections_are_closed_after_lead(server: FakeApiServer, api: Any) -> None:
+    """When `lead` ends, for a leader or a standby, it should close its connections."""
     async with LeaderElector(api, "operator").lead():
         async with candidates(api, api):
             await asyncio.sleep(10)
@@ -442,8 +454,10 @@ async def test_no_connection_is_left(server: FakeApiServer, api: Any) -> None:
     await server.wait_until(lambda: server.open_connections == 0, timeout=5)
 
 
-async def test_a_standby_that_ends(server: FakeApiServer, api: Any) -> None:
-    """When a candidate is cancelled while its request for the lease is under way, nobody should wait for the lease to run out."""
+async def test_cancelled_candidate_does_not_leave_the_lease_held(server: FakeApiServer, api: Any) -> None:
+    """When a candidate is cancelled while it creates the Lease, the next candidate should not have to wait for an
+    expiry.
+    """
     server.faults.add(match("create", LEASES), faults.Delay(1))
     async with candidates(api) as [standby]:
         await asyncio.sleep(0.5)
@@ -454,7 +468,7 @@ async def test_a_standby_that_ends(server: FakeApiServer, api: Any) -> None:
         assert now() <= start + 3
 
 
-async def test_a_renewal_that_arrives_late() -> None:
+async def test_lease_is_released_despite_a_late_renewal() -> None:
     """When a cancelled renewal arrives just before the release, the lease should be released all the same."""
     server = Server(World(), random.Random(0))
     under_way: list[Any] = []
@@ -487,8 +501,8 @@ async def test_a_renewal_that_arrives_late() -> None:
     ids=["overloaded", "error", "connection cut"],
 )
 @pytest.mark.parametrize("verb", ["get", "update"])
-async def test_a_release_that_fails_at_first(server: FakeApiServer, api: Any, trouble: Any, verb: str) -> None:
-    """When the server cannot take the release at once, it should be sent again, or the next leader would wait for 15 s."""
+async def test_failed_release_is_retried(server: FakeApiServer, api: Any, trouble: Any, verb: str) -> None:
+    """When the first attempt to release the Lease fails, it should retry."""
     async with LeaderElector(api, "operator").lead():
         server.faults.add(match("update", LEASES), trouble, times=1)
         if verb == "get":
@@ -496,15 +510,15 @@ async def test_a_release_that_fails_at_first(server: FakeApiServer, api: Any, tr
     assert lease(server)["holderIdentity"] == ""
 
 
-async def test_the_release_does_not_hold_up_the_end(server: FakeApiServer, api: Any) -> None:
-    """When the API server is silent in the end, the body should be over in a few seconds."""
+async def test_release_gives_up_on_a_silent_server(server: FakeApiServer, api: Any) -> None:
+    """When the API server does not respond to the release, it should leave the `lead` block within six seconds."""
     async with LeaderElector(api, "operator").lead():
         server.faults.add(match(resource=LEASES), faults.NoAnswer(), times=None)
         start = now()
     assert now() <= start + 6
 
 
-async def test_a_blocked_event_loop(server: FakeApiServer, api: Any) -> None:
+async def test_check_raises_after_the_loop_was_blocked_past_the_deadline(server: FakeApiServer, api: Any) -> None:
     """When code goes on after the event loop was blocked for too long, its next check should stop it, before any timer fires."""
     loop = asyncio.get_running_loop()
     with pytest.raises(NotLeaderError, match="not renewed for 10 s"):
@@ -516,8 +530,8 @@ async def test_a_blocked_event_loop(server: FakeApiServer, api: Any) -> None:
             leadership.check()
 
 
-async def test_a_check_after_the_end(server: FakeApiServer, api: Any) -> None:
-    """When something checks after `lead` is over, such as a forgotten task, it should be refused; in a thread it works too."""
+async def test_check_raises_after_the_block_has_ended(server: FakeApiServer, api: Any) -> None:
+    """When `check` is called, it should pass inside the `lead` block, even in a thread, and raise afterwards."""
     async with LeaderElector(api, "operator").lead() as leadership:
         await asyncio.to_thread(leadership.check)
     with pytest.raises(NotLeaderError, match="given back"):
@@ -525,8 +539,10 @@ async def test_a_check_after_the_end(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.parametrize("error", [None, ValueError("while cleaning up")])
-async def test_a_body_that_hides_its_cancellation(server: FakeApiServer, api: Any, error: Exception | None) -> None:
-    """When the body swallows its cancellation or raises something else, the caller should hear of the lost lease."""
+async def test_lost_lease_is_raised_despite_a_swallowed_cancellation(
+    server: FakeApiServer, api: Any, error: Exception | None
+) -> None:
+    """When the `lead` block swallows its cancellation or raises another error, it should still raise NotLeaderError."""
     with pytest.raises(NotLeaderError) as caught:
         async with LeaderElector(api, "operator").lead():
             await server.stop()
@@ -538,8 +554,8 @@ async def test_a_body_that_hides_its_cancellation(server: FakeApiServer, api: An
     assert error is None or caught.value.__cause__ is error
 
 
-async def test_a_short_traceback(server: FakeApiServer, api: Any) -> None:
-    """When a lost lease ends the process, its traceback should show that error alone, not how the body was cancelled."""
+async def test_traceback_of_a_lost_lease_omits_the_cancellation(server: FakeApiServer, api: Any) -> None:
+    """When the Lease is lost, it should raise NotLeaderError without chaining the block's cancellation."""
     with pytest.raises(NotLeaderError) as caught:
         async with LeaderElector(api, "operator").lead():
             await server.stop()
@@ -547,8 +563,8 @@ async def test_a_short_traceback(server: FakeApiServer, api: Any) -> None:
     assert "".join(traceback.format_exception(caught.value)).count("Traceback") == 1
 
 
-async def test_two_cancellations(server: FakeApiServer, api: Any) -> None:
-    """When the caller is cancelled while the lost lease cancels the body, it should stay cancelled."""
+async def test_outer_cancellation_wins_over_a_lost_lease(server: FakeApiServer, api: Any) -> None:
+    """When the caller is cancelled at the moment the Lease is lost, it should stay cancelled."""
     async with candidates(api) as [leader]:
         await asyncio.sleep(5)
         [*_, renewal] = server.requests
@@ -559,7 +575,7 @@ async def test_two_cancellations(server: FakeApiServer, api: Any) -> None:
         assert leader.until == pytest.approx(renewal.time + 10, abs=0.01)
 
 
-async def test_standbys_say_who_leads(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_standby_logs_the_holder_once(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
     """When another process holds the lease, the log should name it once."""
     caplog.set_level("INFO")
     hold(server, seconds=3600)
@@ -569,7 +585,9 @@ async def test_standbys_say_who_leads(server: FakeApiServer, api: Any, caplog: p
     assert len([one for one in caplog.records if one.name == "informer.leaderelection"]) == 1
 
 
-async def test_standbys_say_why_once(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_standby_logs_a_missing_permission_once(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a candidate may not read leases, its log should say so, and not every two seconds."""
     server.forbid(LEASES)
     async with candidates(api):
@@ -594,15 +612,17 @@ async def test_standbys_say_why_once(server: FakeApiServer, api: Any, caplog: py
         ({"name": "Website_Operator"}, "try 'website-operator'"),
     ],
 )
-async def test_impossible_settings(server: FakeApiServer, wrong: dict[str, Any], message: str) -> None:
-    """When an election could not work, it should be refused before it begins."""
+async def test_invalid_settings_raise_value_error(server: FakeApiServer, wrong: dict[str, Any], message: str) -> None:
+    """When the elector's settings are invalid, it should raise ValueError in the constructor."""
     async with server.api_client() as api:
         with pytest.raises(ValueError, match=message):
             LeaderElector(api, **{"name": "operator", **wrong})
 
 
-async def test_defaults(server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When nothing is said, the identity should be unique, and the namespace the pod's own."""
+async def test_defaults_are_a_unique_identity_and_the_pods_namespace(
+    server: FakeApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When identity and namespace are omitted, it should use a unique identity and the pod's namespace."""
     async with server.api_client() as api:
         one, other = (LeaderElector(api, "operator") for _ in range(2))
         assert one.identity != other.identity
@@ -638,10 +658,10 @@ def block_with_the_log(until: threading.Event) -> None:
 @pytest.mark.long
 @pytest.mark.real_time
 @pytest.mark.parametrize("blocking", [block, block_with_the_log])
-async def test_a_body_that_cannot_be_cancelled(
+async def test_blocked_leader_calls_on_fatal_before_the_lease_expires(
     server: FakeApiServer, blocking: Callable[[threading.Event], None]
 ) -> None:
-    """When the body blocks the event loop, the process should end before a standby leads, whatever the body holds."""
+    """When the `lead` block blocks the event loop, it should call `on_fatal` before a standby can take over."""
     ended, reasons = threading.Event(), []
 
     def on_fatal(reason: str) -> None:
@@ -661,8 +681,8 @@ async def test_a_body_that_cannot_be_cancelled(
 
 @pytest.mark.long
 @pytest.mark.real_time
-async def test_the_process_really_ends(server: FakeApiServer) -> None:
-    """When nothing else is said, the process should end with status 1, and its log should say why."""
+async def test_blocked_leader_exits_with_status_1_by_default(server: FakeApiServer) -> None:
+    """When a leader without `on_fatal` blocks the event loop, it should log the reason and exit with status 1."""
     program = f"""
 import asyncio, time
 from kubernetes_asyncio.client import ApiClient, Configuration
@@ -680,7 +700,7 @@ asyncio.run(main())
     assert b"this process ends" in errors
 
 
-def test_the_example() -> None:
+def test_module_doctest_passes() -> None:
     """When the module's example is run, it should print what it says."""
     assert doctest.testmod(leaderelection).failed == 0
     assert doctest.testmod(leaderelection).attempted > 0
@@ -695,7 +715,7 @@ def suspend(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
 @pytest.mark.parametrize("moment", ["between renewals", "in a renewal"])
-async def test_a_suspended_machine(
+async def test_suspension_past_the_deadline_ends_the_leadership(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
     """When the leader's machine wakes after the deadline, `check` should raise at once, and the body should be cancelled."""
@@ -716,8 +736,12 @@ async def test_a_suspended_machine(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="imitates the clocks of Linux")
-async def test_a_short_suspension(server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the wall clock jumps, or the machine wakes in time, it should lead on; the time asleep should count toward the deadline."""
+async def test_short_suspension_only_counts_toward_the_deadline(
+    server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When the wall clock jumps or the machine is briefly suspended, it should stay the leader, but count the
+    suspension toward the deadline.
+    """
     async with candidates(api) as [leader]:
         await asyncio.sleep(1)
         monkeypatch.setattr(time, "time", lambda wall=time.time: wall() + 1e6)

@@ -35,9 +35,10 @@ def schedule(seed: int) -> tuple[list[float], list[Trouble]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(10))
-def test_any_schedule(part: int) -> None:
-    """When anything happens to the candidates in any order, no leader should write beside its successor, no process should
-    lead while another one does, and when it is over one should lead again."""
+def test_random_faults_never_produce_two_leaders(part: int) -> None:
+    """When candidates suffer random faults, it should never have two leaders or writers at once, and elect a leader
+    afterwards.
+    """
     first = random.SystemRandom().randrange(10**9) if EXAMPLES else part * 1000
     for seed in range(first, first + (EXAMPLES // 10 or 4)):
         rates, troubles = schedule(seed)

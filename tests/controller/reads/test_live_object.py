@@ -71,7 +71,7 @@ def _objects(server):
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
 
-async def test_one_request(server):
+async def test_get_sends_one_request_even_for_a_cached_object(server):
     """When an object is read, it should cost one GET even if it is cached, and the role should allow that."""
     async with stepping(server, owning()) as step:
         found = await step(lambda context: context.get(CONFIG_MAPS, "c"))
@@ -81,7 +81,7 @@ async def test_one_request(server):
     assert (verbs["secrets"], verbs["configmaps"]) == (["get"], ["get", "list", "watch"])
 
 
-async def test_scopes(server):
+async def test_get_reads_other_namespaces_and_cluster_scoped_objects(server):
     """When the object is in another namespace or in none, it should be found there."""
     server.create(CONFIG_MAPS, config_map(namespace="other"))
     server.create(NODES, {"metadata": {"name": "n"}})
@@ -91,7 +91,7 @@ async def test_scopes(server):
 
 
 @pytest.mark.parametrize("model", [Texts, V1ConfigMap])
-async def test_a_model(server, model):
+async def test_get_returns_an_instance_of_the_model(server, model):
     """When a model is given, it should return an instance."""
     async with stepping(server) as step:
         found = await step(lambda context: context.get(CONFIG_MAPS, "c", model=model))
@@ -111,7 +111,7 @@ async def test_a_model(server, model):
         faults.NoAnswer(),
     ],
 )
-async def test_no_proof_of_absence(server, answer):
+async def test_inconclusive_response_raises_instead_of_returning_none(server, answer):
     """When a response neither has the object nor proves that it is missing, it should raise and not return None."""
     server.faults.add(match("get", CONFIG_MAPS), answer)
     async with stepping(server) as step:
@@ -119,7 +119,7 @@ async def test_no_proof_of_absence(server, answer):
             await step(lambda context: context.get(CONFIG_MAPS, "c"))
 
 
-async def test_an_invalid_object(server):
+async def test_invalid_object_raises_quarantined_error(server):
     """When the object does not match its model, it should raise QuarantinedError with the field and a fix."""
     async with stepping(server) as step:
         with pytest.raises(QuarantinedError, match=r'shop/c exists but is quarantined: data\.a is "b"') as caught:
@@ -129,7 +129,7 @@ async def test_an_invalid_object(server):
 
 @pytest.mark.parametrize("resource", [SECRETS, VAULTS], ids=str)
 @pytest.mark.parametrize("model", [Numbers, PydanticNumbers, Validated, "corrupt", "error page"], ids=str)
-async def test_values_stay_secret(server, caplog, resource, model):
+async def test_errors_contain_no_sensitive_values(server, caplog, resource, model):
     """When reading a sensitive object fails, neither the exception nor the log should contain one of its values."""
     caplog.set_level(logging.DEBUG)
     encoded = base64.b64encode(PASSWORD.encode()).decode()
@@ -172,7 +172,7 @@ async def test_values_stay_secret(server, caplog, resource, model):
         (SECRETS, "s", {"model": int}, TypeError, "int"),
     ],
 )
-async def test_mistakes(server, resource, name, options, error, message):
+async def test_invalid_argument_raises_without_a_request(server, resource, name, options, error, message):
     """When an argument is wrong, it should say so without a request."""
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
@@ -180,7 +180,7 @@ async def test_mistakes(server, resource, name, options, error, message):
         assert step.requests == ""
 
 
-async def test_an_edited_instance(server):
+async def test_edited_instance_keeps_unmodelled_fields_of_list_items(server):
     """When an instance is edited and written back, list items should keep the fields that the model lacks."""
     parts = [{"name": "a", "size": 1, "colour": "red"}]
     server.create(WIDGETS, {"metadata": {"name": "w", "namespace": "shop"}, "spec": {"parts": parts}})
@@ -194,7 +194,7 @@ async def test_an_edited_instance(server):
         assert (await step(grow))["spec"]["parts"] == [{"name": "a", "size": 2, "colour": "red"}]
 
 
-async def test_no_write_is_skipped(server):
+async def test_earlier_get_does_not_make_a_patch_a_noop(server):
     """When an object changes after it was read, a patch back to the value that was read should still be sent."""
 
     async def restore(context):
@@ -207,7 +207,7 @@ async def test_no_write_is_skipped(server):
     assert server.get(CONFIG_MAPS, "c", namespace="shop")["data"] == {"a": "b"}
 
 
-async def test_the_reconciled_object(server):
+async def test_get_does_not_refresh_the_precondition_of_an_exact_patch(server):
     """When the reconciled object is read again, an exact patch should still fail for a change that came before."""
 
     async def patch(context):

@@ -37,7 +37,7 @@ async def gadgets_or_error(context):
         return error
 
 
-async def test_built_in_kinds(server):
+async def test_kinds_of_one_api_version_share_a_discovery_request(server):
     """When several reconciles ask for kinds of one API version, it should return their resources with one request."""
     manifests = [{"apiVersion": "v1", "kind": kind} for kind in ("Node", "Secret")]
     manifests.append(V1ConfigMap(api_version="v1", kind="ConfigMap"))
@@ -49,7 +49,7 @@ async def test_built_in_kinds(server):
 
 
 @pytest.mark.parametrize("fault", [faults.Pass(), faults.status_answer(503, "ServiceUnavailable", "down")])
-async def test_no_hammering(server, fault):
+async def test_failed_discovery_is_rate_limited(server, fault):
     """When a kind is missing or discovery fails, 2,000 calls in 20 seconds should send 4 requests, and then recover."""
     server.faults.add(DISCOVERY, fault, times=None)
 
@@ -70,7 +70,7 @@ async def test_no_hammering(server, fault):
         assert await step(gadgets_or_error) == GADGETS
 
 
-async def test_a_failure_spares_known_kinds(server):
+async def test_failed_discovery_does_not_affect_known_kinds(server):
     """When the search for a missing kind hangs and fails, a known kind of that API version should not be affected."""
     server.add_resource(GADGETS)
 
@@ -90,7 +90,7 @@ async def test_a_failure_spares_known_kinds(server):
         await step(ask)
 
 
-async def test_a_removed_kind(server):
+async def test_removed_kind_is_forgotten_within_five_minutes(server):
     """When a CRD is deleted, its kind should be forgotten within five minutes."""
     server.add_resource(GADGETS)
     async with stepping(server) as step:
@@ -101,7 +101,7 @@ async def test_a_removed_kind(server):
 
 
 @pytest.mark.parametrize("write", ["apply", "create", "get_or_create"])
-async def test_a_new_crd(server, write):
+async def test_kind_is_usable_in_the_reconcile_that_writes_its_crd(server, write):
     """When the reconcile writes the CRD of a kind that was just missing, it should be able to apply such an object."""
     server.install_crds = True
 
@@ -122,7 +122,7 @@ async def install_and_ask(context, definition=None):
     return await gadgets_or_error(context)
 
 
-async def test_a_slow_crd(server):
+async def test_waits_until_a_written_crd_is_established(server):
     """When the CRD takes five seconds to be established, it should wait, and later applies should cost no discovery."""
 
     def slowly(context):
@@ -136,7 +136,7 @@ async def test_a_slow_crd(server):
     assert discoveries(server) == before <= 8
 
 
-async def test_a_crd_that_is_never_established(server):
+async def test_gives_up_on_a_crd_that_is_never_established(server):
     """When the CRD is never established, it should give up, and not wait again once the CRD reports a conflict."""
     async with stepping(server) as step:
         assert "its CRD was not established within 13 s" in str(await step(install_and_ask))
@@ -148,14 +148,14 @@ async def test_a_crd_that_is_never_established(server):
 
 
 @pytest.mark.parametrize("other", [crd(kind="Gizmo"), crd(versions={"v1": False}), crd(group="other.test")])
-async def test_an_unrelated_crd(server, other):
+async def test_does_not_wait_for_an_unrelated_crd(server, other):
     """When the written CRD does not serve that group, version and kind, it should not wait."""
     async with stepping(server) as step:
         assert (await step(lambda context: install_and_ask(context, other))).status == 404
     assert discoveries(server) == 1
 
 
-async def test_a_recreated_crd(server):
+async def test_recreated_crd_replaces_the_cached_resource(server):
     """When the reconcile recreates a CRD with another scope, it should not return the cached resource."""
     server.install_crds = True
     async with stepping(server) as step:
@@ -164,7 +164,7 @@ async def test_a_recreated_crd(server):
         assert not (await step(lambda context: install_and_ask(context, crd(scope="Cluster")))).namespaced
 
 
-async def test_a_sensitive_informer(server):
+async def test_result_is_sensitive_if_the_informers_resource_is(server):
     """When an informer declares the resource sensitive, the result should equal that resource."""
     sensitive = Resource("gadgets.test", "v1", "gadgets", sensitive=True)
     server.add_resource(GADGETS)
@@ -172,7 +172,7 @@ async def test_a_sensitive_informer(server):
         assert await step(gadgets_or_error) == sensitive
 
 
-async def test_a_kind_whose_name_ends_in_list(server):
+async def test_served_kind_whose_name_ends_in_list_is_found(server):
     """When the server serves both Gadget and GadgetList, it should not mistake the second kind for a list."""
     entry = {"namespaced": True, "verbs": ["get"]}
     entries = [entry | {"name": f"{kind.lower()}s", "kind": kind} for kind in ("Gadget", "GadgetList")]
@@ -182,7 +182,7 @@ async def test_a_kind_whose_name_ends_in_list(server):
     assert resource.plural == "gadgetlists"
 
 
-async def test_two_resources_of_one_kind(server):
+async def test_stored_resource_is_preferred_among_two_of_one_kind(server):
     """When an action has the same kind as a stored resource, it should choose the stored one."""
     entry = {"kind": "Gadget", "namespaced": True}
     entries = [entry | {"name": "builtgadgets", "verbs": ["create"]}, entry | {"name": "gadgets", "verbs": ["get"]}]
@@ -211,7 +211,7 @@ async def test_two_resources_of_one_kind(server):
         ({"apiVersion": "apps", "kind": "Deployment"}, ApiError, "check the apiVersion"),
     ],
 )
-async def test_mistakes(server, manifest, error, message):
+async def test_manifest_without_a_valid_type_is_rejected(server, manifest, error, message):
     """When the manifest names no valid type, it should say what is wrong."""
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
