@@ -83,8 +83,10 @@ MANAGED = {
     ],
 )
 @pytest.mark.parametrize("order", list(permutations(BUILTIN)), ids=" ".join)
-def test_members_in_any_order(items: list[bytes], order: Sequence[str]) -> None:
-    """When a list has its members in any order, it should be cut into its items."""
+def test_list_fields_may_come_in_any_order(items: list[bytes], order: Sequence[str]) -> None:
+    """When a list response has its fields in any order, it should yield the same items, resourceVersion and continue
+    token.
+    """
     page = read(body(*items, order=order))
     assert (texts(page), page.resource_version, page.continue_token) == (items, "9", "t")
 
@@ -99,21 +101,23 @@ def test_members_in_any_order(items: list[bytes], order: Sequence[str]) -> None:
         pytest.param(b"{" + b" " * 20_000 + b'"items":[%b]}', id="a long head"),
     ],
 )
-def test_only_the_lists_own_items(form: bytes) -> None:
-    """When something else looks like the items, or they look like something else, nothing should be guessed."""
+def test_only_the_top_level_items_are_read(form: bytes) -> None:
+    """When other fields resemble `items`, or `items` is written unusually, it should return exactly the list's own
+    items.
+    """
     assert texts(read(form % builtin("a"))) == [builtin("a")]
 
 
 @pytest.mark.parametrize("name", [b"items", b"\\u0069tems"])
-def test_two_lists(name: bytes) -> None:
-    """When an answer has two lists of items, it should be refused."""
+def test_duplicate_items_field_is_rejected(name: bytes) -> None:
+    """When a response has two `items` fields, it should raise ApiError."""
     with pytest.raises(ApiError, match="two lists"):
         read(b'{"items":[%b],"%b":[]}' % (builtin("a"), name))
 
 
 @pytest.mark.parametrize("order", [BUILTIN, CUSTOM])
-def test_an_answer_that_breaks_off(order: Sequence[str]) -> None:
-    """When an answer ends early, at whatever byte, it should be no page."""
+def test_truncated_list_is_rejected(order: Sequence[str]) -> None:
+    """When a list response is truncated at any byte, it should raise ApiError."""
     text = body(builtin("a"), builtin("b", spec='\\"]}'), after=b"", order=order)
     for end in range(len(text)):
         with pytest.raises(ApiError, match="no JSON list"):
@@ -130,8 +134,8 @@ def test_an_answer_that_breaks_off(order: Sequence[str]) -> None:
         pytest.param([builtin("a"), builtin("b"), b'{"metadata":{"name":"c"},"x":NaN}'], id="no JSON"),
     ],
 )
-def test_wrong_seams(items: list[bytes]) -> None:
-    """When the seams are not where they seem to be, the page should be what splitting it properly gives."""
+def test_misleading_item_boundaries_do_not_change_the_page(items: list[bytes]) -> None:
+    """When item boundaries are not where they appear to be, it should give the same result as decoding each item alone."""
     text = body(*items)
     expected = [found for item in items if (found := DECODER.decode(item)) is not None]
     page = read(text)
@@ -152,8 +156,8 @@ ITEM = st.sampled_from(
 
 
 @given(st.lists(ITEM, max_size=5), st.sampled_from([b"", b"\n", b" ", b"\r\n"]), st.permutations(BUILTIN), SIZES)
-def test_any_page(items: list[bytes], after: bytes, order: Sequence[str], size: int) -> None:
-    """When any items come together, the page should be the same as if it had been split properly."""
+def test_streamed_page_matches_a_full_parse(items: list[bytes], after: bytes, order: Sequence[str], size: int) -> None:
+    """When arbitrary items arrive in arbitrary chunks, it should give the same page as parsing the whole response."""
     text = body(*items, after=after, order=order)
     expected = [DECODER.decode(bytes(item)) for item in raw_json.split_list(text).items or ()]
     page = read(text, size)
@@ -169,8 +173,8 @@ def test_any_page(items: list[bytes], after: bytes, order: Sequence[str], size: 
 @given(
     st.lists(st.sampled_from([custom("a"), b"{", b"}", b",", b"},", b'{"metadata":{', b"]}", b'"', b"1"]), max_size=8)
 )
-def test_any_bytes(parts: list[bytes]) -> None:
-    """When the bytes are no list, they should be refused, however much they look like one."""
+def test_malformed_list_is_rejected(parts: list[bytes]) -> None:
+    """When a response resembles a list but a full parse rejects it, it should raise ApiError."""
     text = body(b"".join(parts))
     try:
         expected = raw_json.split_list(text)
@@ -181,8 +185,8 @@ def test_any_bytes(parts: list[bytes]) -> None:
         assert len(read(text).items) + read(text).unidentifiable == len(expected.items or ())
 
 
-def test_memory_of_a_large_page() -> None:
-    """When a large page is read, nothing as large as the page should be made beside its items."""
+def test_large_page_is_read_without_a_second_copy() -> None:
+    """When a large page is read, it should allocate little more than the size of its items."""
     text = body(*(builtin(f"p{n}", spec={"filler": "x" * 10_000}) for n in range(200)))
     tracemalloc.start()
     try:
@@ -200,8 +204,12 @@ def test_memory_of_a_large_page() -> None:
     [custom("a"), custom("a", data=1), builtin("a", **NESTED)],
     ids=["spec", "a member before kind", "a list inside"],
 )
-def test_brackets_are_seldom_counted(item: bytes, style: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When one item of many is unreadable, only it and those at the ends should go the slow way, however the list is written."""
+def test_invalid_item_leaves_its_neighbours_on_the_fast_path(
+    item: bytes, style: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When one of many items is invalid JSON, it should use the slow bracket scanner for only a few items, in any
+    formatting.
+    """
     scanner = mock.Mock(wraps=brackets.Scanner)
     monkeypatch.setattr(brackets, "Scanner", scanner)
     options: Any = {"spaces": {}, "indented": {"indent": 2}}.get(style, {"separators": (",", ":")})
@@ -212,8 +220,8 @@ def test_brackets_are_seldom_counted(item: bytes, style: str, monkeypatch: pytes
     assert scanner.call_count <= 4
 
 
-def test_items_that_begin_differently(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When only some custom resources have a member that sorts before `kind`, few of them should go the slow way."""
+def test_items_with_different_prefixes_stay_on_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When only some custom resources have a field before `kind`, it should rarely use the slow bracket scanner."""
     monkeypatch.setattr(brackets, "Scanner", scanner := mock.Mock(wraps=brackets.Scanner))
     items = [custom("a", **MANAGED), custom("b").replace(b'"kind"', b'"data":1,"kind"')] * 50
     assert texts(read(body(*items))) == items
@@ -222,8 +230,8 @@ def test_items_that_begin_differently(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"a":', b"}"), (b'["]\\"]\\\\",', b',"[["]')])
 @pytest.mark.parametrize("depth", [raw_json.MAX_DEPTH, raw_json.MAX_DEPTH + 1, 5_000])
-def test_the_limit_of_nesting(opening: bytes, closing: bytes, depth: int) -> None:
-    """When an object is nested beyond our limit, it should be withheld on every Python, and be readable up to there."""
+def test_object_nested_too_deeply_is_quarantined(opening: bytes, closing: bytes, depth: int) -> None:
+    """When an object is deeply nested, it should be readable up to the depth limit and quarantined beyond it."""
     item = DECODER.decode(b'{"metadata":{"name":"a"},"spec":%b1%b}' % (opening * (depth - 1), closing * (depth - 1)))
     if depth > raw_json.MAX_DEPTH:
         assert isinstance(item, Withheld)
@@ -239,7 +247,7 @@ def test_the_limit_of_nesting(opening: bytes, closing: bytes, depth: int) -> Non
     ("form", "around"),
     [(b'{"metadata":{"name":"a","managedFields":%b}}', 2), (b'{"metadata":{"name":"a","managedFields":0},"":%b}', 1)],
 )
-def test_the_shortest_deep_object(form: bytes, around: int, beyond: int, lists: int) -> None:
+def test_depth_limit_is_exact_for_the_shortest_object(form: bytes, around: int, beyond: int, lists: int) -> None:
     """When an object is as short as its depth allows, inside its managed fields or beside them, the limit should be exact."""
     objects = raw_json.MAX_DEPTH + beyond - around - lists - 1
     deep = b"[" * lists + b'{"":' * objects + b"{}" + b"}" * objects + b"]" * lists
@@ -247,8 +255,8 @@ def test_the_shortest_deep_object(form: bytes, around: int, beyond: int, lists: 
 
 
 @given(st.lists(st.tuples(st.integers(0, 700), st.booleans()), min_size=3, max_size=30), st.integers(1, 9_000))
-def test_neighbours_of_any_size(shapes: list[tuple[int, bool]], size: int) -> None:
-    """When two small items end where a large one would, or a list inside one does, each should still come alone and whole."""
+def test_items_of_mixed_sizes_are_split_on_the_fast_path(shapes: list[tuple[int, bool]], size: int) -> None:
+    """When items vary in size or contain nested lists, it should split them correctly without the slow bracket scanner."""
     items = [
         builtin(f"{at}", a="x" * filler, **(NESTED if nested else {})) for at, (filler, nested) in enumerate(shapes)
     ]
@@ -260,8 +268,10 @@ def test_neighbours_of_any_size(shapes: list[tuple[int, bool]], size: int) -> No
 @pytest.mark.parametrize("spaces", [(",", ":"), (", ", ": ")], ids=["compact", "spaces"])
 @pytest.mark.parametrize("first", ["a", "metadata", "z"])
 @given(st.permutations(["name", "managedFields", "labels", "annotations", "uid"]), st.booleans())
-def test_managed_fields(spaces: tuple[str, str], first: str, order: list[str], others: bool) -> None:
-    """When managed fields are not wanted, the object should be the same without them, and nothing else be cut."""
+def test_stripping_managed_fields_changes_nothing_else(
+    spaces: tuple[str, str], first: str, order: list[str], others: bool
+) -> None:
+    """When `managed_fields=False`, it should remove `metadata.managedFields` and nothing else."""
     managed = [{"manager": "a", "fieldsV1": {"f:x": {}}}]
     meta: dict[str, Any] = {
         "name": "a",
@@ -290,8 +300,8 @@ def test_equal_labels_are_kept_once() -> None:
     assert one.labels == {"a": "b"}
 
 
-def test_a_status_for_a_list() -> None:
-    """When an answer of 200 is a Status that looks like a list, it should be the error it tells of."""
+def test_status_with_items_is_raised_as_an_error() -> None:
+    """When a 200 response is a Status that also has `items`, it should raise the error in the Status."""
     text = bytearray(b'{"kind":"Status","code":403,"message":"no","items":[' + builtin("a") + b"]}")
     with pytest.raises(ApiError, match="no") as caught:
         read(text)

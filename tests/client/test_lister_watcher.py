@@ -109,8 +109,10 @@ def short(events: list[Any]) -> list[Any]:
         (ListOptions(resource_version="40", limit=2, continue_token="t"), {"limit": "2", "continue": "t"}),
     ],
 )
-async def test_list_request(server: FakeApiServer, api: Any, options: ListOptions, query: dict[str, str]) -> None:
-    """When a page is asked for, the request should say exactly that, and nothing of `resourceVersionMatch`."""
+async def test_list_options_become_query_parameters(
+    server: FakeApiServer, api: Any, options: ListOptions, query: dict[str, str]
+) -> None:
+    """When a page is requested, it should send exactly the given options and selectors, without `resourceVersionMatch`."""
     server.faults.add(LIST, faults.Answer(200, page()))
     await ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector="a=b,c", field_selector="x=y").list(options)
     (request,) = server.lists(WIDGETS)
@@ -133,7 +135,9 @@ async def test_list_request(server: FakeApiServer, api: Any, options: ListOption
         ),
     ],
 )
-async def test_watch_request(server: FakeApiServer, api: Any, options: WatchOptions, more: dict[str, str]) -> None:
+async def test_watch_requests_bookmarks_a_timeout_and_no_compression(
+    server: FakeApiServer, api: Any, options: WatchOptions, more: dict[str, str]
+) -> None:
     """When a watch is opened, it should ask for bookmarks, its time limit, and no compression."""
     server.faults.add(WATCH, faults.Script())
     async with ApiListerWatcher(api, WIDGETS).watch(options):
@@ -143,7 +147,7 @@ async def test_watch_request(server: FakeApiServer, api: Any, options: WatchOpti
     assert request.headers["accept-encoding"] == "identity"
 
 
-async def test_authentication(server: FakeApiServer) -> None:
+async def test_list_and_watch_send_the_token(server: FakeApiServer) -> None:
     """When the client has a token, both verbs should carry it."""
     server.tokens = {"t1"}
     async with server.api_client(token="t1") as api:
@@ -154,8 +158,8 @@ async def test_authentication(server: FakeApiServer) -> None:
     assert [request.status for request in server.requests] == [200, 200]
 
 
-async def test_arguments(api: Any) -> None:
-    """When arguments make no sense, they should be refused before any request."""
+async def test_invalid_arguments_are_rejected(api: Any) -> None:
+    """When an argument is invalid, it should raise ValueError at construction."""
     with pytest.raises(ValueError, match="cluster-scoped"):
         ApiListerWatcher(api, CLUSTERS, namespace="a")
     with pytest.raises(ValueError, match="max_object_bytes must be at least 1024, not 1023"):
@@ -168,8 +172,8 @@ async def test_arguments(api: Any) -> None:
 # ---------------------------------------------------------------------- LIST
 
 
-async def test_pages(server: FakeApiServer, api: Any) -> None:
-    """When a list comes in pages, each should carry its token and the objects' identity beside the value."""
+async def test_paginated_list_returns_every_item(server: FakeApiServer, api: Any) -> None:
+    """When a list is paginated, it should return the continue token, and each object with its key, UID and labels."""
     for name in "abc":
         server.create(WIDGETS, {"metadata": {"name": name, "namespace": "team-a", "labels": {"l": name}}})
     source = ApiListerWatcher(api, WIDGETS)
@@ -198,8 +202,8 @@ async def test_pages(server: FakeApiServer, api: Any) -> None:
         b'{"kind":"Table","apiVersion":"example.test/v1","metadata":{"resourceVersion":"9"},"items":[]}',
     ],
 )
-async def test_empty_lists(server: FakeApiServer, api: Any, body: bytes) -> None:
-    """When a list is empty in any way servers have, it should be empty and have its version."""
+async def test_empty_list_keeps_its_resource_version(server: FakeApiServer, api: Any, body: bytes) -> None:
+    """When `items` is empty, null or absent, it should return an empty page with the resourceVersion."""
     assert await listed(server, api, body) == Page([], "9")
 
 
@@ -225,8 +229,8 @@ async def test_empty_lists(server: FakeApiServer, api: Any, body: bytes) -> None
         (b'{"kind":"WidgetList","items":{}}', "UnreadableAnswer: .*no JSON list"),
     ],
 )
-async def test_no_list(server: FakeApiServer, api: Any, body: bytes, message: str) -> None:
-    """When an answer of 200 is no list, it should be refused for what it is, and never quoted at length."""
+async def test_non_list_response_is_rejected(server: FakeApiServer, api: Any, body: bytes, message: str) -> None:
+    """When a 200 response is not a list, it should raise an ApiError that describes it without leaking its data."""
     with pytest.raises(ApiError, match=message) as caught:
         await listed(server, api, body)
     assert "hunter2" not in str(caught.value)
@@ -247,7 +251,7 @@ async def test_no_list(server: FakeApiServer, api: Any, body: bytes, message: st
         (b"NaN", "index 1"),
     ],
 )
-async def test_unidentifiable(
+async def test_item_without_a_key_is_counted_and_logged(
     server: FakeApiServer, api: Any, item: bytes, log: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When an item has no usable key, it should be counted and logged by its index, the others unaffected."""
@@ -258,7 +262,9 @@ async def test_unidentifiable(
     assert f"widgets.v1.example.test: unidentifiable item at {log}" in caplog.text
 
 
-async def test_many_unidentifiable(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+async def test_logging_of_items_without_a_key_is_capped(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
     """When a whole page has no usable keys, it should count them all and name the first few, not fill the log."""
     got = await listed(server, api, page(*[b"null"] * 500, obj("a")))
     assert (got.unidentifiable, len(got.items)) == (500, 1)
@@ -281,8 +287,8 @@ async def test_many_unidentifiable(server: FakeApiServer, api: Any, caplog: pyte
     ],
     ids=["NaN", "surrogate", "UTF-8", "deep", "control character", "annotation", "generation"],
 )
-async def test_withheld_for_its_text(server: FakeApiServer, api: Any, item: bytes, reason: str) -> None:
-    """When an item is no JSON text but its key can be read, it should be withheld with its identity, alone."""
+async def test_item_with_invalid_json_is_quarantined(server: FakeApiServer, api: Any, item: bytes, reason: str) -> None:
+    """When an item is invalid JSON but its key is readable, it should quarantine only that item."""
     got = await listed(server, api, page(obj("a"), item, obj("c")))
     assert [type(one) for one in got.items] == [Item, Withheld, Item]
     held = got.items[1]
@@ -297,10 +303,10 @@ async def test_withheld_for_its_text(server: FakeApiServer, api: Any, item: byte
     assert event.key == "team-a/x"
 
 
-async def test_large_texts_that_no_parser_reads(
+async def test_large_unparsable_object_does_not_block_the_loop(
     server: FakeApiServer, api: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When an object is large and no JSON parser reads it, the event loop should go on while its end is looked for."""
+    """When a large object cannot be parsed, it should scan for its end without blocking the event loop."""
     held: list[int] = []
     parts = brackets._parts
 
@@ -319,15 +325,15 @@ async def test_large_texts_that_no_parser_reads(
 
 
 @pytest.mark.parametrize("more", [',"labels":null', ',"labels":{"a":1}', ',"generation":"x"', ',"annotations":{"a":7}'])
-async def test_odd_metadata(server: FakeApiServer, api: Any, more: str) -> None:
-    """When metadata have members of a wrong type but the key can be read, the object should be an ordinary item."""
+async def test_wrongly_typed_metadata_is_tolerated(server: FakeApiServer, api: Any, more: str) -> None:
+    """When a metadata field has the wrong type but the key is readable, it should deliver the object normally."""
     (item,) = (await listed(server, api, page(obj("x", more=more)))).items
     assert isinstance(item, Item)
     assert (item.key, item.labels, item.object.metadata.labels) == ("team-a/x", {}, {})
     assert (await watched(server, api, line("ADDED", obj("x", more=more))))[0] == item
 
 
-async def test_large_items(server: FakeApiServer, api: Any) -> None:
+async def test_oversized_item_raises_with_its_key(server: FakeApiServer, api: Any) -> None:
     """When an item is larger than allowed, it should be an error with its key; one that just fits is an item."""
     source = ApiListerWatcher(api, WIDGETS, max_object_bytes=2000)
     room = 2000 - len(obj("x", spec=b'""'))
@@ -338,8 +344,8 @@ async def test_large_items(server: FakeApiServer, api: Any) -> None:
         await source.list(ListOptions())
 
 
-async def test_page_limits(server: FakeApiServer, api: Any) -> None:
-    """When half a page comes and then nothing, it should give up after two minutes and close the connection."""
+async def test_stalled_page_times_out(server: FakeApiServer, api: Any) -> None:
+    """When a page stalls midway, it should time out after 120 s and close the connection."""
     server.faults.add(LIST, faults.Script(page()[:20], End.STALL))
     begin = asyncio.get_running_loop().time()
     with pytest.raises(ApiError, match=r"Timeout: list widgets\.v1\.example\.test: no answer within 120 s"):
@@ -348,8 +354,8 @@ async def test_page_limits(server: FakeApiServer, api: Any) -> None:
     await server.wait_until(lambda: server.open_connections == 0)
 
 
-async def test_slow_page(server: FakeApiServer, api: Any) -> None:
-    """When a page begins late, as slow servers do, it should be waited for; after 120 s it is given up."""
+async def test_slow_page_is_awaited_for_two_minutes(server: FakeApiServer, api: Any) -> None:
+    """When the server is slow to respond to a list, it should wait up to 120 s."""
     server.faults.add(LIST, faults.Delay(119))
     assert (await ApiListerWatcher(api, WIDGETS).list(ListOptions())).items == []
     server.faults.add(LIST, faults.Delay(121))
@@ -358,7 +364,7 @@ async def test_slow_page(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
-async def test_broken_page(server: FakeApiServer, api: Any, end: End) -> None:
+async def test_truncated_page_is_a_connection_error(server: FakeApiServer, api: Any, end: End) -> None:
     """When a page breaks off, it should be a connection error, never half a page."""
     server.faults.add(LIST, faults.Script(page(obj("a"))[:-5], end))
     with pytest.raises(ApiError, match="ConnectionError: list"):
@@ -410,8 +416,10 @@ EVENTS: list[tuple[str, tuple[Any, ...], list[Any]]] = [
 
 
 @pytest.mark.parametrize(("steps", "expected"), [row[1:] for row in EVENTS], ids=[row[0] for row in EVENTS])
-async def test_events(server: FakeApiServer, api: Any, steps: tuple[Any, ...], expected: list[Any]) -> None:
-    """When lines come by WATCH, each should be what the table says, in whatever chunks they come."""
+async def test_watch_lines_become_events_in_any_chunking(
+    server: FakeApiServer, api: Any, steps: tuple[Any, ...], expected: list[Any]
+) -> None:
+    """When watch lines arrive whole or in small chunks, it should yield the same expected events."""
     assert short(await watched(server, api, *steps)) == expected
     whole = b"".join(steps)
     assert short(await watched(server, api, *(whole[at : at + 3] for at in range(0, len(whole), 3)))) == expected
@@ -433,17 +441,17 @@ async def test_events(server: FakeApiServer, api: Any, steps: tuple[Any, ...], e
         ((line("ADDED", obj("a"))[:-20], End.RESET), "ConnectionError", ApiError),
     ],
 )
-async def test_broken_streams(
+async def test_broken_stream_raises_the_matching_error(
     server: FakeApiServer, api: Any, steps: tuple[Any, ...], error: str, kind: type[ApiError]
 ) -> None:
-    """When a stream breaks, it should say how: what cannot be trusted any more is told from what may go on."""
+    """When a watch stream is corrupt or interrupted, it should raise the exception type and reason for that failure."""
     last = (await watched(server, api, *steps))[-1]
     assert type(last) is kind
     assert last.reason == error
 
 
-async def test_retry_after_of_a_pretty_status(server: FakeApiServer, api: Any) -> None:
-    """When a Status stands where events were expected, its Retry-After should count."""
+async def test_indented_status_keeps_its_retry_after(server: FakeApiServer, api: Any) -> None:
+    """When a watch returns an indented Status instead of events, it should report its code and `retryAfterSeconds`."""
     body = json.dumps(json.loads(status(429, "TooManyRequests", details={"retryAfterSeconds": 5})), indent=2).encode()
     (error,) = await watched(server, api, body)
     assert (error.status, error.retry_after) == (429, 5)
@@ -461,7 +469,7 @@ async def test_retry_after_of_a_pretty_status(server: FakeApiServer, api: Any) -
         (b'{"password":"hunter2"}',),
     ],
 )
-async def test_no_secret_in_an_error(
+async def test_malformed_secret_event_leaks_no_values(
     server: FakeApiServer, api: Any, resource: Resource, steps: tuple[bytes], caplog: pytest.LogCaptureFixture
 ) -> None:
     """When a line of Secrets cannot be read, no value should reach an error or a log."""
@@ -470,8 +478,8 @@ async def test_no_secret_in_an_error(
     assert "hunter2" not in caplog.text
 
 
-async def test_deleted_without_a_sound_final_state(server: FakeApiServer, api: Any) -> None:
-    """When the final state is no JSON text, the delete should still happen, without it."""
+async def test_delete_is_reported_despite_an_invalid_final_state(server: FakeApiServer, api: Any) -> None:
+    """When the object in a DELETED event is invalid JSON, it should report the deletion without a final state."""
     sound, broken, latin = await watched(
         server,
         api,
@@ -484,7 +492,7 @@ async def test_deleted_without_a_sound_final_state(server: FakeApiServer, api: A
     assert (broken, latin) == (Deleted("team-a/b", "u-b", "9", None), Deleted("team-a/c", "u-c", "10", None))
 
 
-async def test_text_is_kept(server: FakeApiServer, api: Any) -> None:
+async def test_unicode_survives_single_byte_chunks(server: FakeApiServer, api: Any) -> None:
     """When text comes in single bytes and holds what looks like line breaks, it should arrive as it was sent."""
     text = "日本語 – ünï \u2028 \u0085 \\n"
     sent = line("ADDED", obj("a", spec=f'{{"tier":"{text}"}}'.encode()))
@@ -493,14 +501,14 @@ async def test_text_is_kept(server: FakeApiServer, api: Any) -> None:
 
 
 @pytest.mark.parametrize("size", [60 << 10, (64 << 10) + 1, 130 << 10, 3 << 20])
-async def test_long_lines(server: FakeApiServer, api: Any, size: int) -> None:
+async def test_line_longer_than_the_http_buffer_is_delivered(server: FakeApiServer, api: Any, size: int) -> None:
     """When a line is longer than the HTTP library's buffers, it should arrive."""
     sent = line("ADDED", obj("a", spec=b'"' + b"x" * size + b'"'))
     (event,) = await watched(server, api, *(sent[at : at + 16384] for at in range(0, len(sent), 16384)))
     assert len(event.object["spec"]) == size
 
 
-async def test_line_limit(server: FakeApiServer, api: Any) -> None:
+async def test_oversized_line_raises_with_the_object_name(server: FakeApiServer, api: Any) -> None:
     """When a line is longer than allowed, it should be an error with the name."""
     (error,) = await watched(
         server, api, line("ADDED", obj("big", spec=b'"' + b"x" * 2000 + b'"')), max_object_bytes=2000
@@ -509,8 +517,8 @@ async def test_line_limit(server: FakeApiServer, api: Any) -> None:
     assert "big" in str(error)
 
 
-async def test_warnings(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When something odd is ignored, a log line should say so, and a quiet stream should say nothing."""
+async def test_ignored_events_are_logged(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
+    """When an unknown or malformed event is ignored, it should log one short line, and nothing for a valid event."""
     await watched(server, api, line("ADDED", obj("a")))
     assert not caplog.records
     await watched(server, api, line("SYNC" * 50, obj("a")), line("BOOKMARK", b"{}"), line("ADDED", obj(None, "8")))
@@ -518,7 +526,7 @@ async def test_warnings(server: FakeApiServer, api: Any, caplog: pytest.LogCaptu
     assert all(len(record.getMessage()) < 200 for record in caplog.records)
 
 
-async def test_watch_headers_limit(server: FakeApiServer, api: Any) -> None:
+async def test_watch_without_response_headers_times_out(server: FakeApiServer, api: Any) -> None:
     """When a watch is not opened within 120 s, it should be given up."""
     server.faults.add(WATCH, faults.NoAnswer())
     begin = asyncio.get_running_loop().time()
@@ -528,7 +536,7 @@ async def test_watch_headers_limit(server: FakeApiServer, api: Any) -> None:
     assert asyncio.get_running_loop().time() - begin == pytest.approx(120, abs=0.5)
 
 
-async def test_watch_deadline(server: FakeApiServer, api: Any) -> None:
+async def test_stalled_watch_ends_after_its_timeout(server: FakeApiServer, api: Any) -> None:
     """When a watch goes silent, it should end 30 s after its time limit at the latest, with its connection closed."""
     begin = asyncio.get_running_loop().time()
     *_, error = await watched(server, api, line("ADDED", obj("a")), End.STALL)
@@ -537,8 +545,10 @@ async def test_watch_deadline(server: FakeApiServer, api: Any) -> None:
     await server.wait_until(lambda: server.open_connections == 0)
 
 
-async def test_quiet_watch(server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a watch lives its whole life in silence, its end should be clean and not worth a log line."""
+async def test_idle_watch_ends_without_a_log_line(
+    server: FakeApiServer, api: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When a watch reaches its timeout without any event, it should end normally and log nothing."""
     server.watch_rules.bookmark_period = None
     with caplog.at_level(logging.INFO, logger="informer"):
         async with ApiListerWatcher(api, WIDGETS).watch(
@@ -552,8 +562,8 @@ async def test_quiet_watch(server: FakeApiServer, api: Any, caplog: pytest.LogCa
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_unauthorized(server: FakeApiServer, verb: str) -> None:
-    """When a request is refused with 401, the callback should be awaited once, before the error goes on."""
+async def test_401_awaits_on_unauthorized_once(server: FakeApiServer, verb: str) -> None:
+    """When a request gets a 401, it should await `on_unauthorized` once and then raise the error."""
     server.tokens = {"t2"}
     calls: list[str] = []
 
@@ -576,10 +586,10 @@ async def test_unauthorized(server: FakeApiServer, verb: str) -> None:
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_unauthorized_and_no_new_token(
+async def test_failing_on_unauthorized_does_not_mask_the_401(
     server: FakeApiServer, verb: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """When the callback itself fails, that should be logged and the server's 401 should go on."""
+    """When `on_unauthorized` raises, it should log the failure and raise the server's 401."""
     server.tokens = {"t2"}
 
     async def renew() -> None:
@@ -593,8 +603,10 @@ async def test_unauthorized_and_no_new_token(
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_unauthorized_many_times(server: FakeApiServer, verb: str, caplog: pytest.LogCaptureFixture) -> None:
-    """When there is no fresh token for a long time, that should be logged once, and again after the server has answered."""
+async def test_failing_on_unauthorized_is_logged_once_per_outage(
+    server: FakeApiServer, verb: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When `on_unauthorized` keeps failing, it should log once, and again only after a request has succeeded."""
 
     async def renew() -> None:
         raise FileNotFoundError("/var/run/token")
@@ -615,8 +627,8 @@ async def test_unauthorized_many_times(server: FakeApiServer, verb: str, caplog:
 
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_unauthorized_and_a_callback_that_hangs(server: FakeApiServer, verb: str) -> None:
-    """When the callback does not return, as with a plugin that waits for a login, the server's 401 should go on after a minute."""
+async def test_hanging_on_unauthorized_times_out(server: FakeApiServer, verb: str) -> None:
+    """When `on_unauthorized` hangs, it should raise the server's 401 after a minute."""
     server.tokens = {"t2"}
     async with server.api_client(token="t1") as api:
         source = ApiListerWatcher(api, WIDGETS, on_unauthorized=asyncio.Event().wait)
@@ -629,8 +641,8 @@ async def test_unauthorized_and_a_callback_that_hangs(server: FakeApiServer, ver
 
 @pytest.mark.parametrize("verb", ["list", "watch"])
 @pytest.mark.parametrize("end", [End.DROP, End.RESET, End.STALL])
-async def test_a_refusal_whose_text_is_cut(server: FakeApiServer, api: Any, verb: str, end: End) -> None:
-    """When a connection breaks in the text of a refusal, its status should count all the same: 401 asks for a fresh token."""
+async def test_truncated_401_still_calls_on_unauthorized(server: FakeApiServer, api: Any, verb: str, end: End) -> None:
+    """When the body of a 401 is truncated, it should still report the status and call `on_unauthorized`."""
     server.faults.add(match(verb, WIDGETS), faults.Script(b'{"kind":"Sta', end, status=401))
     calls: list[str] = []
 
@@ -682,7 +694,7 @@ SEEN = -1  # stands for as many turns of the loop as it takes until the server h
 @pytest.mark.parametrize(
     "fault", [None, faults.NoAnswer(), faults.Script(b'{"type"', End.STALL)], ids=["well", "mute", "half"]
 )
-async def test_cancelling(
+async def test_cancellation_leaks_no_task_or_socket(
     server: FakeApiServer, use: Callable[[ApiListerWatcher], Awaitable[None]], fault: Any
 ) -> None:
     """When a request is cancelled at any point, it should end within a second and leave no task and no socket."""
@@ -731,7 +743,7 @@ async def test_cancelling(
         gc.collect()
 
 
-async def test_leaving_halfway(server: FakeApiServer, api: Any) -> None:
+async def test_exiting_a_watch_closes_its_connection_and_generator(server: FakeApiServer, api: Any) -> None:
     """When a watch is left between two events, its connection should be closed and its generator with it."""
     for name in "abc":
         server.create(WIDGETS, {"metadata": {"name": name}})

@@ -54,8 +54,12 @@ async def following(
         ({"field_selector": "metadata.namespace!=other"}, widget("b", "other")),
     ],
 )
-async def test_foreign_objects(way: str, scope: dict[str, Any], foreign: Any, caplog: pytest.LogCaptureFixture) -> None:
-    """When a server forgets a part of the scope, neither the cache nor `decode` should get the rest, and one line say so."""
+async def test_objects_outside_the_scope_are_dropped(
+    way: str, scope: dict[str, Any], foreign: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When the server ignores the namespace or a selector, it should drop the extra objects before `decode` and log
+    once.
+    """
     objects, decoded = [foreign, widget(), foreign], list[KubeObject]()
     events = [event("ADDED", one) for one in objects if way != "list"]
     if way == "stream":
@@ -71,15 +75,15 @@ async def test_foreign_objects(way: str, scope: dict[str, Any], foreign: Any, ca
     assert caplog.text.count("not asked for") == 1
 
 
-async def test_object_that_leaves() -> None:
-    """When an object loses its label and the server calls that a change, it should be deleted from the cache."""
+async def test_object_that_stops_matching_is_removed() -> None:
+    """When a MODIFIED event makes an object stop matching the selector, it should be removed from the cache."""
     async with following([widget()], [event("MODIFIED", widget(app="db"))], label_selector="app=web") as informer:
         assert len(informer.lister) == 0
         await informer.wait_for_version("7", timeout=1)
 
 
-async def test_read_of_an_operator() -> None:
-    """When an operator lists one name and the server sends other objects, it should take none of them for it."""
+async def test_read_by_name_ignores_other_objects() -> None:
+    """When a list for one name returns other objects, it should ignore them."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), faults.Answer(200, {"items": [widget("a"), widget("b")]}), times=None)
         unused: Any = None
@@ -90,8 +94,8 @@ async def test_read_of_an_operator() -> None:
         ]
 
 
-async def test_damaged_objects() -> None:
-    """When objects are damaged, it should quarantine those that match or whose labels cannot be read, and no others."""
+async def test_invalid_object_is_quarantined_only_if_it_may_match() -> None:
+    """When an object is invalid, it should be quarantined only if its labels match the selector or are unreadable."""
     objects = [widget("a", spec="?"), widget("b", app="db", spec="?"), widget("c", app="?")]
     events = [event("ADDED", one).replace(b"?", b"\xff") for one in objects]
     async with following([], events, label_selector="app=web") as informer:
@@ -99,7 +103,7 @@ async def test_damaged_objects() -> None:
 
 
 @pytest.mark.parametrize("resource", [WIDGETS, evolve(WIDGETS, kind=""), evolve(WIDGETS, kind="Misspelt")], ids=repr)
-async def test_another_kind(resource: Resource) -> None:
+async def test_events_of_another_kind_are_ignored(resource: Resource) -> None:
     """When a watch brings another kind, it should neither add, replace nor delete an object."""
     events = [event("ADDED", widget("b")), event("ADDED", widget("c", kind="Gadget"))]
     events += [event("MODIFIED", widget("b", kind="Gadget")), event("DELETED", widget("a", kind="Gadget"))]
@@ -116,8 +120,8 @@ async def test_another_kind(resource: Resource) -> None:
         ("List", 0, "PartialObjectMetadata"),
     ],
 )
-async def test_unexpected_names(list_kind: str, listed: int, kind: str) -> None:
-    """When the names of a resource do not resemble each other, it should keep its objects."""
+async def test_objects_with_an_unconventional_kind_are_kept(list_kind: str, listed: int, kind: str) -> None:
+    """When a resource's kind does not correspond to its plural or list kind, it should still cache the objects."""
     events = [event("ADDED", widget("b", kind=kind))]
     async with following([widget(kind=kind)] * listed, events, list_kind=list_kind) as informer:
         assert "shop/b" in informer.lister
@@ -132,8 +136,8 @@ async def test_unexpected_names(list_kind: str, listed: int, kind: str) -> None:
         b'{"status":"Failure","code":410}\n',
     ],
 )
-async def test_status_without_a_kind(line: bytes) -> None:
-    """When a Status has no kind, it should count for what it says: here, to list again at once."""
+async def test_status_without_a_kind_still_triggers_a_relist(line: bytes) -> None:
+    """When a Status without `kind` reports an expired or too large resourceVersion, it should relist immediately."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("watch"), faults.Script(line))
         informer = factory.informer(WIDGETS)
@@ -146,7 +150,7 @@ async def test_status_without_a_kind(line: bytes) -> None:
     ("labels", "stays"),
     [({"app": None}, True), ({"app": 1, "b": "c"}, True), ("app", True), ({"b": "c", "ap": 1}, False)],
 )
-async def test_labels_that_are_no_text(labels: object, spec: str, *, stays: bool) -> None:
+async def test_unreadable_selected_label_keeps_the_object(labels: object, spec: str, *, stays: bool) -> None:
     """When the very label that is selected cannot be read, it should trust the server and report no deletion."""
     changed = widget(spec=spec)
     changed["metadata"]["labels"] = labels
@@ -156,8 +160,8 @@ async def test_labels_that_are_no_text(labels: object, spec: str, *, stays: bool
 
 
 @pytest.mark.parametrize("spec", ["good", "?"])
-async def test_object_that_loses_all_labels(spec: str) -> None:
-    """When an object has no label left, it should leave, even if it is damaged elsewhere."""
+async def test_object_that_loses_all_labels_is_removed(spec: str) -> None:
+    """When an object loses all its labels, it should be removed from the cache, even if the object is invalid."""
     changed = widget(spec=spec)
     del changed["metadata"]["labels"]
     events = [event("MODIFIED", changed).replace(b"?", b"\xff")]
@@ -202,7 +206,7 @@ MARK = event("BOOKMARK", {"metadata": {"resourceVersion": "9", "annotations": {"
         pytest.param({"filter_labels": False}, [page(A, HAS)], [result("b", q="y")], "a b has", id="switched off"),
     ],
 )
-async def test_a_selector_that_may_be_a_query(
+async def test_selector_used_as_a_server_query_is_not_filtered_locally(
     options: dict[str, Any], lists: list[faults.Answer], added: list[Any], cached: str
 ) -> None:
     """When objects lack the selected label, they should be cached if a LIST returns such objects and none has ever had it."""
@@ -222,8 +226,12 @@ async def test_a_selector_that_may_be_a_query(
 
 
 @pytest.mark.parametrize(("resource", "cached"), [(WIDGETS, 1), (Resource("", "v1", "pods", kind="Pod"), 0)], ids=str)
-async def test_a_query_is_logged(resource: Resource, cached: int, caplog: pytest.LogCaptureFixture) -> None:
-    """When a selector is taken as a query, one line should name the switch; that of a built-in kind never is."""
+async def test_selector_treated_as_a_query_is_logged_once(
+    resource: Resource, cached: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When no listed object has the selected label, it should cache them and log `filter_labels=False` once, except for
+    built-in kinds.
+    """
     async with FakeApiServer([resource]) as server, server.api_client() as api, InformerFactory(api) as factory:
         server.faults.add(match("list"), page(A), times=None)
         informer = factory.informer(resource, label_selector="q=x")

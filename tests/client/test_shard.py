@@ -26,14 +26,14 @@ from tests.support import WIDGETS
     ("uid", "value"),
     [("", 0xCBF29CE484222325), ("a", 0xAF63DC4C8601EC8C), ("foobar", 0x85944171F73967E8)],
 )
-def test_hash(uid: str, value: int) -> None:
+def test_uid_hash_is_fnv_1a(uid: str, value: int) -> None:
     """When a uid is hashed, it should be the published FNV-1a."""
     assert hash_uid(uid) == value
 
 
 @given(st.text(), st.integers(1, 50))
 def test_each_object_has_one_shard(uid: str, total: int) -> None:
-    """When all shards are asked, exactly one should have an object, and it should be in the range that the server is told."""
+    """When a UID is hashed, it should belong to exactly one shard and lie in the range of that shard's selector."""
     shards = [Shard(index, total) for index in range(total)]
     (owner,) = [shard for shard in shards if shard.has(uid)]
     first, end = (int(text, 16) for text in re.findall(r"'0x([0-9a-f]{16,17})'", owner.selector))
@@ -45,20 +45,22 @@ def test_each_object_has_one_shard(uid: str, total: int) -> None:
 
 
 @pytest.mark.parametrize(("index", "total"), [(-1, 2), (2, 2), (0, 0)])
-def test_no_such_shard(index: int, total: int) -> None:
-    """When there is no such part, it should be refused with the numbers."""
+def test_index_out_of_range_is_rejected(index: int, total: int) -> None:
+    """When the shard index is out of range, it should raise a ValueError with the index and the total."""
     with pytest.raises(ValueError, match=f"shard {index} of {total}"):
         Shard(index, total)
 
 
-def test_no_numbers() -> None:
-    """When the number comes as text, as an environment variable does, it should be said at once."""
+def test_string_index_is_rejected() -> None:
+    """When the index is a string, such as an environment variable, it should raise TypeError."""
     with pytest.raises(TypeError, match="must be integers, not '0' and 3"):
         Shard("0", 3)  # type: ignore[arg-type]
 
 
-def test_from_hostname(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a StatefulSet's replica asks for its shard, it should be the one of its number; any other name is an error."""
+def test_from_hostname_uses_the_statefulset_ordinal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the shard comes from the hostname, it should use the StatefulSet ordinal and reject a missing or too large
+    one.
+    """
     monkeypatch.setattr("socket.gethostname", lambda: "my-operator-2")
     assert Shard.from_hostname(3) == Shard(2, 3)
     assert Shard.from_hostname(20, hostname="op-12.op.ns.svc.cluster.local") == Shard(12, 20)
@@ -79,7 +81,7 @@ def test_from_hostname(monkeypatch: pytest.MonkeyPatch) -> None:
             Shard.from_hostname(2, hostname=hostname)
 
 
-async def test_a_server_that_does_not_select() -> None:
+async def test_shards_filter_locally_if_the_server_does_not() -> None:
     """When the server ignores the selector, the shards together should still see every object and every event once."""
     seen: Counter[str] = Counter()
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
@@ -110,8 +112,10 @@ EVIL: list[dict[str, Any]] = [
 @pytest.mark.parametrize(
     "first", [["uid", "resourceVersion"], ["resourceVersion", "uid"], ["uid", "name", "resourceVersion"]]
 )
-def test_uid_without_decoding(more: dict[str, Any], first: list[str]) -> None:
-    """When the uid is read from the bytes, it should be the object's own or none: a label must not send an object away."""
+def test_fast_uid_read_never_returns_another_value(more: dict[str, Any], first: list[str]) -> None:
+    """When the UID is read without parsing the JSON, it should return `metadata.uid` or nothing, never a lookalike
+    field.
+    """
 
     own = {"uid": "own", "resourceVersion": "7", "name": "n"}
     for meta in ({name: own[name] for name in first} | more, more | {name: own[name] for name in first}):
@@ -134,7 +138,7 @@ OTHER = '"uid":"other","apiVersion":"v1","resourceVersion":"5"'
         '{"apiVersion":"a/v1","kind":"W","metadata":{"name":"n","ownerReferences":[{"uid":"x"}],"resourceVersion":"7","uid":"own"}}',
     ],
 )
-def test_uid_as_a_server_writes_it(obj: str) -> None:
+def test_fast_uid_read_handles_api_server_output(obj: str) -> None:
     """When an event is written as the API server does, its uid should be read whatever other objects the object names."""
     line = f'{{"type":"MODIFIED","object":{obj}}}'.encode()
     assert json.loads(line)["object"]["metadata"]["uid"] == "own"
@@ -142,12 +146,12 @@ def test_uid_as_a_server_writes_it(obj: str) -> None:
 
 
 @given(st.sampled_from(list(HOSTILE.values())), st.integers(0, 50))
-def test_uid_of_anything(data: bytes, start: int) -> None:
-    """When the bytes are anything, reading the uid should not raise."""
+def test_fast_uid_read_never_raises(data: bytes, start: int) -> None:
+    """When the input is malformed, it should return a string instead of raising."""
     assert isinstance(read_uid_fast(data, start, len(data)), str)
 
 
-async def test_deleted_and_foreign() -> None:
+async def test_deletion_in_another_shard_is_not_reported() -> None:
     """When an object of another shard is deleted, it should not be reported."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         made = server.create(WIDGETS, {"metadata": {"name": "a"}})
@@ -160,8 +164,8 @@ async def test_deleted_and_foreign() -> None:
 
 
 @pytest.mark.parametrize("end", [End.CLOSE, End.DROP, End.RESET])
-async def test_nothing_is_lost_in_a_pause(end: End) -> None:
-    """When a watch ends while it is not read for a moment, in whatever way, the cache should have all changes."""
+async def test_watch_ending_during_a_read_pause_loses_no_event(end: End) -> None:
+    """When a watch closes or breaks while reading is paused, it should still apply every change to the cache."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         made = {
             f"w{number}": server.create(WIDGETS, {"metadata": {"name": f"w{number}"}, "spec": {}})
@@ -182,8 +186,8 @@ async def test_nothing_is_lost_in_a_pause(end: End) -> None:
                     await informer.wait_until(key, lambda obj, turn=turn: obj["spec"].get("turn") == turn, timeout=60)
 
 
-async def test_an_own_event_among_foreign_ones() -> None:
-    """When the server sends the events of all shards, an own one should come a moment later at most."""
+async def test_other_shards_delay_an_event_by_at_most_one_batch() -> None:
+    """When the server sends the events of all shards, it should deliver this shard's event within the batching delay."""
     clock = asyncio.get_running_loop().time
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         shard = Shard(0, 2)

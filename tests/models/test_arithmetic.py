@@ -11,12 +11,12 @@ from informer import Duration, Quantity
 
 
 @pytest.mark.parametrize("text", ["0s", "999µs", "1ms", "999.999ms", "1s", "59s", "1m0s", "59m0s", "1h0m0s", "-1µs"])
-def test_duration_at_the_boundaries_of_its_units(text):
+def test_duration_at_a_unit_boundary_is_formatted_as_in_go(text):
     """When a duration is at the boundary of a unit, it should be formatted as Go formats it."""
     assert str(Duration.parse(text)) == text
 
 
-def test_types_of_duration_arithmetic():
+def test_duration_arithmetic_returns_a_duration_or_a_ratio():
     """When arithmetic yields a length of time, it should be a Duration, and a ratio should stay a number."""
     ten, four = Duration(minutes=10), timedelta(minutes=4)
     assert [str(one) for one in (ten + four, four - ten, ten * 2, ten / four)] == ["14m0s", "-6m0s", "20m0s", "2.5"]
@@ -40,12 +40,12 @@ def test_types_of_duration_arithmetic():
         (lambda: Quantity(0) + 1024, "1024"),
     ],
 )
-def test_notation_of_a_quantity(compute, text):
+def test_quantity_keeps_the_notation_of_its_first_operand(compute, text):
     """When a quantity is parsed or computed, it should be formatted in the notation of its first non-zero operand."""
     assert str(compute()) == text
 
 
-def test_quantity_and_other_types():
+def test_quantity_accepts_a_float_operand_but_not_a_string():
     """When a quantity meets a float, the float should count as its decimal digits; other types should be rejected."""
     assert Quantity("300m") <= 0.3
     assert Quantity("300m") < Decimal("0.31")
@@ -55,28 +55,28 @@ def test_quantity_and_other_types():
         Quantity(1) + "2"
 
 
-def test_digits_of_a_quantity():
-    """When a quantity has no excess decimal places, none should be added, and only a huge one should refuse `int`."""
+def test_quantity_converts_exactly_unless_it_is_huge():
+    """When a quantity is formatted or converted to int, it should be exact, and raise OverflowError only if it is huge."""
     assert f"{Quantity('1500m'):f}" == "1.500"
     assert int(Quantity("1e1000")) == 10**1000
     with pytest.raises(OverflowError):
         int(Quantity("1e1001"))
 
 
-def test_quantity_as_the_right_operand():
+def test_quantity_as_the_right_operand_sets_the_notation():
     """When only the right operand is a quantity, the order should be kept, and the result should have its notation."""
     assert str(4096 - Quantity("1Ki")) == "3Ki"
     assert str(Quantity(0) + Quantity("1Ki")) == "1Ki"
     assert str(Quantity(0) + 1024) == "1024"
 
 
-def test_quantity_compared_with_another_type():
+def test_ordering_a_quantity_against_a_string_raises():
     """When a quantity is ordered against a string, it should raise TypeError and not parse the string."""
     with pytest.raises(TypeError):
         _ = Quantity(1) < "2"
 
 
-def test_largest_binary_quantity():
+def test_binary_quantity_is_capped_at_int64():
     """When a binary quantity exceeds an int64, it should be capped as in Go, and a larger sum should be decimal."""
     assert str(Quantity("8Ei")) == "9223372036854775807"
     assert str(Quantity("4Ei") * 2) == "9223372036854775808"

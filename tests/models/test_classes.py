@@ -10,7 +10,7 @@ from tests.models.reading import REQUIRED, make, named, read
 
 
 @pytest.mark.skipif("type" not in inspect.signature(attrs.field).parameters, reason="needs attrs 23.1")
-def test_attrs_type_without_an_annotation():
+def test_attrs_type_argument_is_validated():
     """When an attribute is declared as `attrs.field(type=int)`, its value should be validated as that type."""
 
     @attrs.define
@@ -21,7 +21,7 @@ def test_attrs_type_without_an_annotation():
     assert named(Spec, {"size": "1"}) == [("size", '"1"')]
 
 
-def test_attribute_after_one_without_an_argument():
+def test_attributes_after_init_false_are_read():
     """When an attrs attribute has `init=False`, the attributes after it should still be read."""
 
     @attrs.define
@@ -32,7 +32,7 @@ def test_attribute_after_one_without_an_argument():
     assert read(Spec, {"cached": 1, "size": 2}) == Spec(size=2)
 
 
-def test_self_in_a_generic_class():
+def test_self_in_a_generic_class_keeps_its_type_arguments():
     """When a generic class contains `Self`, the nested value should have the same type arguments."""
     item = TypeVar("item")
 

@@ -90,7 +90,7 @@ def state(value: Any) -> Any:
 @pytest.mark.long
 @pytest.mark.parametrize("package", ["kubernetes", "kubernetes.aio", "kubernetes_asyncio"])
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_client_reads_the_same(package, kind):
+def test_instance_matches_the_clients_deserializer(package, kind):
     """When an object is read into a client's class, the instance should be what that client's deserializer returns."""
     client = client_of(package)
     reader = Reader(getattr(client, kind), THINGS)

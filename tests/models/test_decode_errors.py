@@ -218,7 +218,7 @@ def test_no_fix_command_replaces_a_partly_valid_object(spec, wanted, why):
     assert why in problem.no_command
 
 
-def test_invalid_key_at_the_root_of_a_decoder():
+def test_invalid_root_key_quotes_nothing_of_the_object():
     """When a `decode=` function rejects a key of the object itself, the problem should quote none of the object."""
     raw = b'{"password": 1}'
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -226,7 +226,7 @@ def test_invalid_key_at_the_root_of_a_decoder():
     assert [(one.path, one.value) for one in problems_of(caught.value, raw, None)] == [((), "")]
 
 
-def test_decoder_error_below_a_map_that_lacks_the_path():
+def test_unresolvable_inner_path_reports_the_outer_map():
     """When the path of a `decode=` error cannot be followed into an inner map, the outer map should be blamed."""
     hint = make("msgspec", it=(dict[str, make("msgspec", sizes=(dict[str, int], REQUIRED))], REQUIRED))
     with pytest.raises(msgspec.ValidationError) as caught:
@@ -234,7 +234,7 @@ def test_decoder_error_below_a_map_that_lacks_the_path():
     assert [one.path for one in problems_of(caught.value, b'{"it": {"a": {}}}', None)] == [("it",)]
 
 
-def test_decoder_error_about_another_document():
+def test_path_missing_from_the_object_reports_the_whole_object():
     """When a `decode=` function fails at a path that the object lacks, the problem should be about the whole object."""
     with pytest.raises(msgspec.ValidationError) as caught:
         msgspec.json.decode(b'{"size": "a"}', type=make("msgspec", size=(int, 0)))

@@ -38,7 +38,7 @@ def is_fast(monkeypatch):
 
 
 @each_library
-def test_ordinary_objects(library, is_fast):
+def test_object_with_known_keys_takes_the_fast_path(library, is_fast):
     """When an object has only keys that the reader has met, it should be read without the slow path."""
     item = make(library, size=(int, 0), wait=(Duration | None, None), pointer=(int | None, REQUIRED))
     model = make(
@@ -64,12 +64,12 @@ def test_ordinary_objects(library, is_fast):
     assert [is_fast(reader, value) for _ in range(3)] == [False, True, True]
 
 
-def test_leaf_type_in_a_tuple(is_fast):
+def test_leaf_type_in_a_tuple_takes_the_fast_path(is_fast):
     """When a fixed tuple has a leaf type, the fast path should decode it."""
     assert is_fast(Reader(make("attrs", it=(tuple[Duration, int], REQUIRED)), THINGS), {"it": ["1s", 1]})
 
 
-def test_spelling_that_the_fast_path_expects(is_fast):
+def test_fast_path_prefers_the_declared_spelling(is_fast):
     """When objects spell a key in several ways, the first spelling should be fast, until the declared one appears."""
     reader = Reader(make("attrs", pod_ip=(str, "")), THINGS)
     keys = ["podIP", "podIP", "pod_ip", "podIP", "podIp", "podIp", "podIP"]

@@ -67,7 +67,7 @@ async def ask_borrowed(client):
         ({"retries": 0, "connection_pool_maxsize": 1, "socket_options": [], "keep_alive": True}, {"Cookie": "c=d"}),
     ],
 )
-async def test_the_same_headers(server, path, monkeypatch, settings, headers):
+async def test_headers_match_the_official_client(server, path, monkeypatch, settings, headers):
     """When the client has credentials and headers, it should send those that the client sends, and no others."""
     monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
     path.with_name(".netrc").write_text("default login a password b")
@@ -91,7 +91,7 @@ async def test_the_same_headers(server, path, monkeypatch, settings, headers):
         {"Impersonate-User": "jörg 李\u00a0à".encode().decode("latin-1")},
     ],
 )
-async def test_the_same_impersonation(server, headers):
+async def test_impersonation_headers_match_the_official_client(server, headers):
     """When a header is set in several spellings, or is no plain ASCII string, it should send what the client sends."""
     client = official_client(server.url)
     client.default_headers |= headers
@@ -103,7 +103,7 @@ async def test_the_same_impersonation(server, headers):
 
 
 @pytest.mark.parametrize("user", ["s3cret-ö", "s3cret-李", b"s3cret-\xf6"])
-async def test_a_header_that_is_not_utf8(server, user):
+async def test_non_utf8_header_fails_the_request(server, user):
     """When the client would not send a header as UTF-8, the request should fail instead of naming another user."""
     client = official_client(server.url)
     client.set_default_header("Impersonate-User", user)
@@ -114,8 +114,8 @@ async def test_a_header_that_is_not_utf8(server, user):
     assert server.headers == []
 
 
-async def test_later_changes(server):
-    """When the program changes its client, the next request should follow, except to another server."""
+async def test_client_changes_apply_to_the_next_request(server):
+    """When the caller changes the client's token or headers, it should use them, but reject a new host or a line break."""
     client = official_client(server.url, token="1")
     async with Borrowed(client) as api:
         await status(api)
@@ -136,7 +136,7 @@ async def test_later_changes(server):
     )
 
 
-async def test_no_other_credentials(server, path, monkeypatch):
+async def test_rejected_token_does_not_fall_back_to_the_kubeconfig(server, path, monkeypatch):
     """When the token is rejected, it should not try the default kubeconfig's."""
     monkeypatch.setenv("KUBECONFIG", str(write(path, server.url, admin={"token": "admin"})))
     server.refused = {"1"}
@@ -144,7 +144,7 @@ async def test_no_other_credentials(server, path, monkeypatch):
     assert server.tokens == ["1"]
 
 
-async def test_cookies_of_the_server():
+async def test_server_cookies_are_not_sent_back():
     """When a gateway sets a cookie, it should not be sent back, because the client would not send it either."""
     cookies = []
 
@@ -163,7 +163,7 @@ async def test_cookies_of_the_server():
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning", "ignore::ResourceWarning")  # of the official loader
-async def test_an_exec_plugin(server, path, plugin):
+async def test_exec_plugin_runs_once_for_concurrent_requests(server, path, plugin):
     """When a plugin's token has expired, the client should run the plugin once for all waiting requests."""
     plugin.answers(token="1", expirationTimestamp="2000-01-01T00:00:00Z")
     client = kubernetes.config.new_client_from_config(str(write(path, server.url, me=plugin.user)))
@@ -174,8 +174,10 @@ async def test_an_exec_plugin(server, path, plugin):
     assert (len(plugin.calls), server.tokens) == (2, ["2"] * 20)
 
 
-async def test_a_slow_refresh(server):
-    """When the refresh outlasts a request, the loop should go on, and the next request should wait for the same refresh."""
+async def test_slow_refresh_is_shared_with_the_next_request(server):
+    """When a token refresh outlasts a request, it should not block the event loop, and the next request should reuse
+    it.
+    """
     calls, go_on = [], threading.Event()
 
     def refresh(configuration):
@@ -190,8 +192,10 @@ async def test_a_slow_refresh(server):
     assert (calls, server.tokens) == ([True], ["2"])
 
 
-async def test_a_refresh_fails(server, caplog):
-    """When the refresh raises, the request should fail unsent and quote nothing, and the next one should try again."""
+async def test_failed_refresh_fails_only_the_current_request(server, caplog):
+    """When the refresh hook raises, it should fail the request without leaking the message, and refresh again next
+    time.
+    """
     caplog.set_level("DEBUG")
     errors = [KeyError("s3cret")]
 
@@ -207,7 +211,7 @@ async def test_a_refresh_fails(server, caplog):
     assert server.tokens == ["1"]
 
 
-async def test_a_token_is_replaced_during_a_request(server):
+async def test_401_is_retried_with_a_new_token(server):
     """When the client has a new token by the time of a 401, it should send the request once more."""
     tokens = iter("12")
 
@@ -233,7 +237,7 @@ async def test_a_token_is_replaced_during_a_request(server):
         ("DNS:other.test", {"verify_ssl": False, "ssl_ca_cert": None}, True),
     ],
 )
-async def test_server_certificates(server, authority, names, settings, accepted):
+async def test_server_verification_matches_the_official_client(server, authority, names, settings, accepted):
     """When the client accepts or rejects a server's certificate, it should do the same."""
     issued = authority.issue("front", names=names)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -246,7 +250,7 @@ async def test_server_certificates(server, authority, names, settings, accepted)
 
 
 @pytest.mark.skipif(not hasattr(kubernetes.client.Configuration(), "ca_cert_data"), reason="added in version 37")
-async def test_ca_cert_data(server, authority):
+async def test_ca_cert_data_is_trusted(server, authority):
     """When the client has its CA certificate in memory, it should trust that CA."""
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
         assert await ask_borrowed(official_client(front.url, ca_cert_data=authority.root.cert.read_text()))
@@ -261,7 +265,7 @@ def home(authority, monkeypatch, path):
 
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("ca_file", ["~/ca.crt", Path("~/ca.crt")], ids=["str", "Path"])
-async def test_a_tilde_in_the_path_of_the_ca(server, authority, ca_file):
+async def test_tilde_in_the_ca_path_is_expanded(server, authority, ca_file):
     """When the path of the CA certificate starts with a tilde, it should expand it, as the client does."""
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
         client = official_client(front.url, ssl_ca_cert=ca_file)
@@ -270,7 +274,7 @@ async def test_a_tilde_in_the_path_of_the_ca(server, authority, ca_file):
 
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize("setting", ["cert_file", "key_file"])
-async def test_a_tilde_in_another_path(server, authority, setting):
+async def test_tilde_in_the_client_certificate_path_is_not_expanded(server, authority, setting):
     """When the path of the client certificate or its key starts with a tilde, it should fail, as the client does."""
     issued = authority.issue("me")
     files = {"ssl_ca_cert": authority.root.cert, "cert_file": issued.cert, "key_file": issued.key}
@@ -283,7 +287,7 @@ async def test_a_tilde_in_another_path(server, authority, setting):
         assert await ask_official(official_client(front.url, **files))
 
 
-async def test_a_new_authority(server, path, authority, caplog):
+async def test_replaced_ca_file_is_reloaded(server, path, authority, caplog):
     """When the CA file is removed, it should keep the old CA and warn once; when it is replaced, trust the new one."""
     other, file = Authority.create(path.with_name("other")), path.with_name("ca.crt")
     file.write_bytes(authority.root.cert.read_bytes())
@@ -301,7 +305,7 @@ async def test_a_new_authority(server, path, authority, caplog):
 
 @pytest.mark.long
 @pytest.mark.parametrize("no_proxy", [None, "other.test", "127.0.0.1", "127.0.0.0/8", "10.0.0.0/8", "*"])
-async def test_a_proxy(server, authority, no_proxy):
+async def test_proxy_use_matches_the_official_client(server, authority, no_proxy):
     """When the client has a proxy, it should be used exactly when the client uses it, and get only its own password."""
     heads = []
     async with (
@@ -319,14 +323,14 @@ async def test_a_proxy(server, authority, no_proxy):
     assert not any("Proxy-Authorization" in headers for headers in server.headers)
 
 
-async def test_a_proxy_without_tls(server):
+async def test_proxy_headers_are_sent_with_plain_http_requests(server):
     """When the server does not use TLS, the proxy should get its headers with the request itself."""
     client = official_client("http://127.0.0.1:1", proxy=server.url, proxy_headers=PROXY_PASSWORD)
     assert await ask_borrowed(client)
     assert server.headers[0].getall("Proxy-Authorization") == [*PROXY_PASSWORD.values()]
 
 
-async def test_a_password_in_the_url_of_the_proxy(server):
+async def test_password_in_the_proxy_url_is_not_sent(server):
     """When the proxy's URL has a password, it should not be sent, because the client does not send it either."""
     client = official_client(server.url, proxy=server.url.replace("//", "//me:s3cret@"))
     assert await ask_official(client)
@@ -334,7 +338,7 @@ async def test_a_password_in_the_url_of_the_proxy(server):
     assert [one.get("Proxy-Authorization") for one in server.headers] == [None, None]
 
 
-async def test_the_proxy_of_the_environment(server, monkeypatch):
+async def test_environment_proxy_is_ignored(server, monkeypatch):
     """When the environment names a proxy that the client does not use, it should not be used."""
     client = official_client(server.url)
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
@@ -379,15 +383,15 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("message", REFUSED)
-def test_settings_that_cannot_be_honoured(message):
-    """When the client has a setting that our requests would bypass, it should be refused at once, without a loop."""
+def test_unsupported_settings_are_rejected(message):
+    """When the client has a setting that cannot be honoured, it should raise ConfigError at construction."""
     with pytest.raises(ConfigError, match=message) as caught:
         Borrowed(REFUSED[message]())
     assert "s3cret" not in str(caught.value)
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
-async def test_a_client_that_runs_commands_in_pods(server):
+async def test_client_used_for_pod_exec_is_accepted(server):
     """When `kubernetes.stream` is using the client or has used it, or a subclass changes something else, it should be accepted."""
     servers = []
     subclass = type("Lenient", (kubernetes.client.ApiClient,), {"deserialize": lambda *_: None})
@@ -406,7 +410,7 @@ async def test_a_client_that_runs_commands_in_pods(server):
 
 
 @pytest.mark.parametrize("setting", ["ssl_ca_cert", "cert_file"])
-async def test_files_that_cannot_be_loaded(setting):
+async def test_certificate_load_error_names_the_setting(setting):
     """When a certificate cannot be loaded, entering should fail, name the setting, and not quote its value."""
     borrowed = Borrowed(official_client(NOWHERE, **{setting: "s3cret"}))
     with pytest.raises(ConfigError, match=f"cannot load the client's {setting}") as caught:
@@ -414,8 +418,10 @@ async def test_files_that_cannot_be_loaded(setting):
     assert "s3cret" not in str(caught.value)
 
 
-async def test_what_is_no_blocking_client():
-    """When the argument is something else, or a client without a server, it should say what is needed."""
+async def test_invalid_client_argument_is_rejected():
+    """When the argument is not a blocking ApiClient or has no host, it should raise an error that says what is
+    required.
+    """
     async with open_client("kubernetes_asyncio", NOWHERE) as asynchronous:
         for wrong in (None, NOWHERE, kubernetes.client.CoreV1Api, kubernetes.client.Configuration(), asynchronous):
             with pytest.raises(TypeError, match="must be an ApiClient of the package `kubernetes`"):

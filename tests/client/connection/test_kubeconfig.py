@@ -41,8 +41,10 @@ async def chosen(kubeconfig: str | Path | None = None, context: str | None = Non
         return api.context, api.configuration.host, api.configuration.api_key.get("BearerToken"), api.namespace
 
 
-async def test_which_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When several places have a kubeconfig, it should take the argument before KUBECONFIG, and that before the home folder."""
+async def test_path_argument_overrides_the_environment_and_home(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """When several kubeconfigs exist, it should prefer the argument, then KUBECONFIG, then ~/.kube/config."""
     write(tmp_path / ".kube/config", home={})
     assert (await chosen())[0] == "home"
     monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "one", variable={})))
@@ -52,8 +54,10 @@ async def test_which_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> No
     assert str(await failure()) == f"there is no kubeconfig at {tmp_path}/missing; set KUBECONFIG to the path of one"
 
 
-async def test_several_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When KUBECONFIG names several files, it should take each name from the first that has it, and start paths at that file."""
+async def test_first_definition_wins_when_files_are_merged(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When KUBECONFIG lists several files, it should use each entry's first definition, with paths relative to that
+    file.
+    """
     write(tmp_path / "first", f"{NOWHERE}/first/", a={"token": "first"})
     write(
         tmp_path / "own/second", f"{NOWHERE}/second", b={"tokenFile": "token"}, a={"token": "second"}, unused={"as": 1}
@@ -70,7 +74,9 @@ async def test_several_files(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("content", [None, "", "contexts: [{name: a}]"])
-async def test_in_a_pod(pod: Path, monkeypatch: pytest.MonkeyPatch, content: str | None) -> None:
+async def test_pod_falls_back_to_its_service_account(
+    pod: Path, monkeypatch: pytest.MonkeyPatch, content: str | None
+) -> None:
     """When a pod's KUBECONFIG gives no current context, it should use the service account, unless a file or context is named."""
     if content is not None:
         (pod / "config").write_text(content)
@@ -86,14 +92,16 @@ async def test_in_a_pod(pod: Path, monkeypatch: pytest.MonkeyPatch, content: str
 
 
 @pytest.mark.usefixtures("pod")
-async def test_a_context_without_a_name(tmp_path: Path) -> None:
-    """When there is no current context and one has no name, it should take that one, as kubectl does."""
+async def test_unnamed_context_is_the_default(tmp_path: Path) -> None:
+    """When current-context is empty and a context has no name, it should use that context, as kubectl does."""
     async with connect(write(tmp_path / "config", **{"": {"token": "t"}})) as api:
         assert (api.context, api.configuration.api_key) == ("", {"BearerToken": "Bearer t"})
 
 
-async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When the kubeconfig is a pipe, it should serve every connection of the process, which never falls back to the pod."""
+async def test_piped_kubeconfig_serves_every_connection(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When the kubeconfig is a pipe, it should reuse the content for later connections instead of the in-cluster
+    config.
+    """
     reading, writing = os.pipe()
     os.write(writing, write(tmp_path / "config", me={"token": "piped"}).read_bytes())
     os.close(writing)
@@ -105,8 +113,8 @@ async def test_a_pipe(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("word", ["2024", "012345678901", "12e3", "1.10", "y"])
-async def test_written_by_hand(tmp_path: Path, word: str) -> None:
-    """When kubectl would refuse a type but the meaning is plain, it should connect, and take each word as it is written."""
+async def test_unquoted_scalars_are_read_verbatim(tmp_path: Path, word: str) -> None:
+    """When a string field looks like a YAML number or boolean, it should use the value as written."""
     authority = data(AUTHORITY)
     (tmp_path / "config").write_text(f"""
         kind: config
@@ -122,8 +130,12 @@ async def test_written_by_hand(tmp_path: Path, word: str) -> None:
         assert api.configuration.verify_ssl
 
 
-async def test_other_files(pod: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
-    """When KUBECONFIG names all that is in a folder, it should skip what is no kubeconfig, but never fall back to the pod for it."""
+async def test_files_that_are_not_kubeconfigs_are_skipped(
+    pod: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """When KUBECONFIG lists files that are not kubeconfigs, it should skip them, but not fall back to the in-cluster
+    config.
+    """
     (pod / "manifest").write_text("kind: Pod")
     monkeypatch.chdir(pod)
     monkeypatch.setenv("KUBECONFIG", os.pathsep.join([".", "token", "manifest", "config"]))
@@ -153,8 +165,8 @@ BROKEN_FILES = [
 
 @pytest.mark.usefixtures("pod")
 @pytest.mark.parametrize(("content", "message"), BROKEN_FILES, ids=range(len(BROKEN_FILES)))
-async def test_broken_files(tmp_path: Path, content: str, message: str) -> None:
-    """When a file is broken, it should name the file and the problem, and quote nothing."""
+async def test_malformed_file_is_named_in_the_error(tmp_path: Path, content: str, message: str) -> None:
+    """When a kubeconfig is malformed, it should report the file and the cause without quoting the content."""
     (tmp_path / "config").write_bytes(content.encode("latin-1"))
     text = str(await failure(tmp_path / "config"))
     assert message in text
@@ -193,8 +205,10 @@ BROKEN_FIELDS: list[tuple[str, dict[str, Any], str, type[Exception]]] = [
 
 
 @pytest.mark.parametrize(("part", "fields", "message", "kind"), BROKEN_FIELDS, ids=range(len(BROKEN_FIELDS)))
-async def test_broken_fields(tmp_path: Path, part: str, fields: Any, message: str, kind: type[Exception]) -> None:
-    """When a field is wrong, it should name it, in an error that an `except` for kubernetes-asyncio's loader catches."""
+async def test_invalid_field_is_named_in_the_error(
+    tmp_path: Path, part: str, fields: Any, message: str, kind: type[Exception]
+) -> None:
+    """When a field is invalid, it should name it in an error that is also kubernetes-asyncio's ConfigException."""
     cluster, user = (fields, {}) if part == "cluster" else ({}, fields)
     path = write(tmp_path / "config", {"server": NOWHERE} | cluster, c=user)
     error = pickle.loads(pickle.dumps(await failure(path)))
@@ -203,7 +217,9 @@ async def test_broken_fields(tmp_path: Path, part: str, fields: Any, message: st
     assert all(isinstance(error, one) for one in (kind, ConfigException, InformerError))
 
 
-async def test_no_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_unusable_path_is_rejected_without_leaking_content(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """When it gets a folder, an endless file or the content instead of a path, it should say so and not repeat the content."""
     assert "Is a directory" in str(await failure(tmp_path))
     assert "larger than 16 MiB" in str(await failure("/dev/zero"))
@@ -213,7 +229,7 @@ async def test_no_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         await failure()
 
 
-async def test_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_unsafe_kubeconfig_connects_with_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """When a kubeconfig works but is unsafe or incomplete, it should connect and warn."""
     path = tmp_path / "config"
     await chosen(write(path, "http://localhost:1", me={"token": "s3cret"}))
@@ -245,7 +261,7 @@ async def test_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Non
         ("[::1]:1", [""], []),
     ],
 )
-async def test_no_proxy(
+async def test_no_proxy_is_interpreted_as_in_go(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, host: str, direct: list[str], proxied: list[str]
 ) -> None:
     """When the environment names a proxy, it should be used unless NO_PROXY, read as Go reads it, covers the server."""
@@ -257,8 +273,8 @@ async def test_no_proxy(
             assert api.configuration.proxy == (None if entry in direct else "http://localhost:1"), entry
 
 
-async def test_socks_in_the_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """When the environment's proxy speaks SOCKS, it should name the variable, but only if that proxy would be used."""
+async def test_socks_proxy_is_rejected_only_if_it_applies(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """When the environment sets a SOCKS proxy, it should fail and name the variable only if that proxy would be used."""
     monkeypatch.setenv("https_proxy", "socks5h://me:s3cret@localhost:1")
     await chosen(write(tmp_path / "config"))
     error = await failure(write(tmp_path / "config", "https://cluster.test"))

@@ -89,7 +89,9 @@ NEW = "        id-token: ID\n        refresh-token: REFRESH\n"
     ],
     ids=["plain", "blocks", "empty", "missing"],
 )
-async def test_the_rest_stays(provider: Provider, path: Path, tokens: str, start: str, line_break: str) -> None:
+async def test_storing_tokens_preserves_the_rest_of_the_file(
+    provider: Provider, path: Path, tokens: str, start: str, line_break: str
+) -> None:
     """When it stores new tokens, every other byte of the file should stay."""
 
     def content(tokens: str) -> bytes:
@@ -115,8 +117,12 @@ async def test_json_stays_json(provider: Provider, path: Path, indent: str | Non
 @pytest.mark.parametrize(
     ("tokens", "encoding"), [("<<: {refresh-token: s3cret-0}", "utf-8"), ("refresh-token: s3cret-0", "utf-16")]
 )
-async def test_unusual_files(provider: Provider, path: Path, tokens: str, encoding: str) -> None:
-    """When the tokens cannot be set in the text, the file should be written anew with the same values."""
+async def test_file_is_reserialized_if_it_cannot_be_edited(
+    provider: Provider, path: Path, tokens: str, encoding: str
+) -> None:
+    """When the kubeconfig uses a merge key or UTF-16, it should be rewritten with the new tokens and equal other
+    values.
+    """
     path.write_text(f"{HEAD}        {tokens}\n".replace("URL", provider.url), encoding=encoding)
     expected = kube_yaml.load(path.read_bytes())
     await use(path)
@@ -124,8 +130,8 @@ async def test_unusual_files(provider: Provider, path: Path, tokens: str, encodi
     assert kube_yaml.load(path.read_bytes()) == expected
 
 
-async def test_one_step(provider: Provider, path: Path) -> None:
-    """When it stores tokens, a reader should have the old file or the new one, and link, mode and owner should stay."""
+async def test_tokens_are_stored_atomically(provider: Provider, path: Path) -> None:
+    """When it stores tokens, it should replace the file atomically and preserve the symlink, mode and owner."""
     link = path.with_name("link")
     link.symlink_to(path)
     path.chmod(0o640)
@@ -142,7 +148,9 @@ async def test_one_step(provider: Provider, path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EBUSY, errno.ENOSPC])
-async def test_no_new_file(provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch, code: int) -> None:
+async def test_mount_point_is_written_in_place_but_a_full_disk_is_not(
+    provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
     """When the file is a mount point, it should be written in place; when the disk is full, it should stay as it is."""
 
     def refuse(*_: object) -> None:
@@ -155,8 +163,10 @@ async def test_no_new_file(provider: Provider, path: Path, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
-async def test_read_only(provider: Provider, path: Path, caplog: pytest.LogCaptureFixture, token: str | None) -> None:
-    """When the file is read-only, it should stay, the clients of this process should go on, and one warning should say so."""
+async def test_read_only_kubeconfig_keeps_tokens_in_memory(
+    provider: Provider, path: Path, caplog: pytest.LogCaptureFixture, token: str | None
+) -> None:
+    """When the kubeconfig is read-only, it should keep renewed tokens in memory for later clients and warn once."""
     write(path, provider.url, me=provider.user(**{"id-token": token})).chmod(0o400)
     content, provider.lifetime = path.read_bytes(), 5
     await use(path)
@@ -166,14 +176,16 @@ async def test_read_only(provider: Provider, path: Path, caplog: pytest.LogCaptu
     assert "cannot store the new refresh-token: the file is read-only" in warning
 
 
-async def test_many_clients(provider: Provider, path: Path) -> None:
-    """When many clients of one user start at once, one should renew for all."""
+async def test_concurrent_clients_share_one_renewal(provider: Provider, path: Path) -> None:
+    """When several clients of one user start concurrently, it should redeem the refresh token once."""
     await asyncio.gather(*(use(path) for _ in range(5)))
     assert provider.received == ["s3cret-0"]
 
 
-async def test_a_lock_of_kubectl(provider: Provider, path: Path) -> None:
-    """When kubectl is writing, it should wait and keep that change; a lock that is left over should not cost the token."""
+async def test_kubectl_lock_delays_but_does_not_prevent_storing(provider: Provider, path: Path) -> None:
+    """When kubectl holds the lock file, it should wait, keep kubectl's change, and store the token even if the lock is
+    stale.
+    """
     lock = path.with_name("config.lock")
     lock.touch()
     using = asyncio.create_task(use(path))
@@ -185,8 +197,8 @@ async def test_a_lock_of_kubectl(provider: Provider, path: Path) -> None:
     assert lock.exists()
 
 
-async def test_another_person(provider: Provider, path: Path) -> None:
-    """When another person has logged in under the same entry, it should neither use nor overwrite that login."""
+async def test_tokens_of_another_subject_are_left_alone(provider: Provider, path: Path) -> None:
+    """When the user entry now holds another subject's tokens, it should neither use nor overwrite them."""
     provider.lifetime = 5
     async with connect(path) as api:
         theirs = provider.user(**{"id-token": jwt(sub="admin", exp=1), "refresh-token": "theirs"})
@@ -196,8 +208,12 @@ async def test_another_person(provider: Provider, path: Path) -> None:
 
 
 @pytest.mark.parametrize("meanwhile", ["", "users: [", None], ids=["empty", "half", "missing"])
-async def test_a_file_that_is_being_written(provider: Provider, path: Path, meanwhile: str | None) -> None:
-    """When the file is not whole during a renewal, the new tokens should be stored once it is back, without another renewal."""
+async def test_tokens_are_stored_once_the_file_is_complete(
+    provider: Provider, path: Path, meanwhile: str | None
+) -> None:
+    """When the kubeconfig is missing or incomplete during a renewal, it should store the tokens later without renewing
+    again.
+    """
     provider.lifetime = 5
     async with connect(path) as api:
         content, provider.lifetime = path.read_bytes(), 3600
@@ -212,7 +228,9 @@ async def test_a_file_that_is_being_written(provider: Provider, path: Path, mean
 
 
 @pytest.mark.parametrize("token", [None, EXPIRED], ids=["missing", "expired"])
-async def test_an_old_copy_comes_back(provider: Provider, path: Path, token: str | None) -> None:
+async def test_restored_kubeconfig_does_not_reuse_a_refresh_token(
+    provider: Provider, path: Path, token: str | None
+) -> None:
     """When something puts the first kubeconfig back again and again, no refresh token should be sent twice."""
     content, provider.lifetime = write(path, provider.url, me=provider.user(**{"id-token": token})).read_bytes(), 5
     async with connect(path) as api:
@@ -223,15 +241,15 @@ async def test_an_old_copy_comes_back(provider: Provider, path: Path, token: str
     assert stored(path)["refresh-token"] == provider.refresh_token
 
 
-async def test_no_id_token(provider: Provider, path: Path) -> None:
+async def test_refresh_token_is_stored_without_an_id_token(provider: Provider, path: Path) -> None:
     """When the issuer takes the refresh token and sends no ID token, the new refresh token should still be stored."""
     provider.habits = frozenset({"no ID token"})
     assert "sent no id_token" in str(await failure(path))
     assert stored(path)["refresh-token"] == provider.refresh_token != "s3cret-0"
 
 
-async def test_a_silent_issuer(provider: Provider, path: Path) -> None:
-    """When the issuer is silent, a request with a valid token should not wait for it, and a new client for a minute at most."""
+async def test_unresponsive_issuer_does_not_block_a_valid_token(provider: Provider, path: Path) -> None:
+    """When the issuer hangs, it should not delay requests that have a valid token, and fail a new client after 60 s."""
     provider.lifetime = 100
     async with connect(path) as api:
         provider.silent = True
@@ -245,7 +263,7 @@ async def test_a_silent_issuer(provider: Provider, path: Path) -> None:
     assert "no answer within 60 s" in str(await failure(write(path, provider.url, me=provider.user())))
 
 
-async def test_closed_during_a_renewal(provider: Provider, path: Path) -> None:
+async def test_closing_during_a_renewal_still_stores_the_token(provider: Provider, path: Path) -> None:
     """When a client is closed after the issuer has taken its refresh token, the new one should still be stored."""
     provider.lifetime = 100
     async with connect(path) as api:
@@ -257,7 +275,7 @@ async def test_closed_during_a_renewal(provider: Provider, path: Path) -> None:
 
 
 @pytest.mark.parametrize(("delay", "ended", "is_stored"), [(3, 3, True), (30, 6, False)])
-async def test_cancelled_during_a_login(
+async def test_cancelled_connect_waits_briefly_for_the_new_token(
     provider: Provider, path: Path, delay: float, ended: float, is_stored: bool
 ) -> None:
     """When `connect` is cancelled while the issuer works, it should wait 5 s at most for the new token, and stay cancelled."""
@@ -269,7 +287,9 @@ async def test_cancelled_during_a_login(
     assert (stored(path)["refresh-token"] == provider.refresh_token) is is_stored
 
 
-async def test_proxy(provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_issuer_is_reached_through_the_environment_proxy(
+    provider: Provider, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """When the environment names a proxy, the issuer should be asked through it; an error should not show its password."""
     heads: list[bytes] = []
     write(path, provider.url, me=provider.user(**{"idp-issuer-url": "https://issuer.test/realm"}))

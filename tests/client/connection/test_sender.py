@@ -36,8 +36,8 @@ from tests.support import PODS
         ("PATCH", b"a: 1", "application/apply-patch+yaml; charset=utf-8"),
     ],
 )
-async def test_the_same_request(server, path, method, body, content_type):
-    """When both clients send a write, the server should see no difference, except in the version of the user agent."""
+async def test_sender_and_api_client_send_the_same_request(server, path, method, body, content_type):
+    """When `open_sender` and `connect` send the same write, it should differ only in the User-Agent version."""
     write(path, f"{server.url}/prefix/", me={"token": "t", "as": "zoë", "as-groups": ["a", "b"]})
     options = {"body": body, "content_type": content_type, "query": {"fieldManager": "a/b é&+%2F"}, "timeout": 5}
     async with connect(path) as theirs, open_sender(path) as ours:
@@ -50,7 +50,7 @@ async def test_the_same_request(server, path, method, body, content_type):
     assert found == expected
 
 
-async def test_token_file(server, path):
+async def test_changed_token_file_is_reloaded(server, path):
     """When a token file changes, it should be read within a minute or after a 401, also for a Lease's own connection."""
     file = path.with_name("token")
     file.write_text("1\n")
@@ -71,8 +71,8 @@ async def test_token_file(server, path):
 
 
 @pytest.mark.parametrize("kind", SENDERS)
-async def test_new_certificates(server, path, authority, kind):
-    """When certificate and key are replaced one after the other, it should change over once they fit, and keep its watches."""
+async def test_rotated_client_certificate_is_used_once_its_key_matches(server, path, authority, kind):
+    """When the client certificate and then its key are rotated, it should switch once they match and keep watches open."""
     old, new = authority.issue("old"), authority.issue("new")
     async with tls_front(server.url, authority.server_context()) as front:
         if kind == "sender":
@@ -95,7 +95,7 @@ async def test_new_certificates(server, path, authority, kind):
 
 
 @pytest.mark.every_host
-async def test_closing_a_watch(server, path, authority):
+async def test_closing_a_tls_watch_does_not_wait_for_the_server(server, path, authority):
     """When a watch over TLS is closed, its socket should be closed without waiting for the server."""
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
         async with open_sender(write(path, {"server": front.url, "certificate-authority": authority.root.cert})) as api:
@@ -109,8 +109,8 @@ async def test_closing_a_watch(server, path, authority):
 
 
 @pytest.mark.parametrize("kind", SENDERS)
-async def test_many_watches(path, kind):
-    """When 200 watches are open on one sender, each should get its events, and other requests should still be answered."""
+async def test_many_watches_do_not_block_other_requests(path, kind):
+    """When 200 watches are open on one client, it should deliver events to each and still complete other requests."""
     async with FakeApiServer([PODS]) as fake, AsyncExitStack() as stack:
         opener = open_sender(write(path, fake.url)) if kind == "sender" else Borrowed(official_client(fake.url))
         source = ApiListerWatcher(await stack.enter_async_context(opener), PODS)
@@ -121,7 +121,7 @@ async def test_many_watches(path, kind):
         assert len(await asyncio.gather(*(anext(aiter(watch)) for watch in watches))) == 200
 
 
-async def test_a_config_error(path):
+async def test_config_error_matches_connect_and_leaks_no_secret(path):
     """When the kubeconfig cannot be used, it should raise the error of `connect`, with no frame that holds a secret."""
     write(path, me={"tokenFile": "missing", "password": "s3cret"})
     with pytest.raises(ConfigError) as expected:
@@ -154,7 +154,7 @@ print(main(["scan", "pods"]), *sorted({"kubernetes_asyncio", "yaml"} & sys.modul
 
 @pytest.mark.long
 @pytest.mark.parametrize("place", ["pod", "pod without a token", "kubeconfig"])
-def test_imports(path, authority, place):
+def test_connecting_does_not_import_kubernetes_asyncio(path, authority, place):
     """When a lazy manager or a command connects, or a command fails to, it should not import kubernetes-asyncio."""
     variables = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "1"}
     path.with_name("ca.crt").write_bytes(authority.root.cert.read_bytes())

@@ -48,8 +48,8 @@ def answered(server: FakeApiServer) -> list[tuple[str, int | None]]:
     return [(one.verb, one.status) for one in server.requests]
 
 
-async def test_an_informer(server: FakeApiServer, api: Any) -> None:
-    """When an informer follows a resource, it should list it, hear of changes, and withhold what it cannot read."""
+async def test_informer_lists_watches_and_quarantines(server: FakeApiServer, api: Any) -> None:
+    """When an informer uses either client, it should list, watch for changes and quarantine invalid objects."""
     for name, timeout in (("a", "10m"), ("b", "1")):
         server.create(WIDGETS, {"metadata": {"name": name}, "spec": {"timeout": timeout}})
     async with InformerFactory(api) as factory:
@@ -62,8 +62,8 @@ async def test_an_informer(server: FakeApiServer, api: Any) -> None:
     assert answered(server) == [("list", 200), ("watch", 200)]
 
 
-async def test_what_is_asked_for(server: FakeApiServer, api: Any) -> None:
-    """When selectors and tokens hold characters that mean something in a URL, the server should read them as they are."""
+async def test_query_parameters_are_url_encoded(server: FakeApiServer, api: Any) -> None:
+    """When selectors and continue tokens contain reserved URL characters, it should deliver them to the server intact."""
     server.tokens = {"t-1"}
     source = ApiListerWatcher(api, WIDGETS, namespace="team-a", label_selector=TRICKY, field_selector="metadata.name=a")
     server.faults.add(match(), faults.Answer(200, b'{"kind":"List","metadata":{"resourceVersion":"7"},"items":[]}'))
@@ -88,8 +88,8 @@ async def test_what_is_asked_for(server: FakeApiServer, api: Any) -> None:
     assert watched.headers["accept-encoding"] == "identity"
 
 
-async def test_an_expired_token(server: FakeApiServer, api: Any) -> None:
-    """When the server takes the token no more, it should be a 401, the hook be asked, and the fresh token be sent."""
+async def test_expired_token_calls_on_unauthorized(server: FakeApiServer, api: Any) -> None:
+    """When the token has expired, it should raise the 401, call `on_unauthorized` and send the new token next time."""
     server.tokens = {"t-2"}
 
     async def fetch() -> None:
@@ -102,7 +102,7 @@ async def test_an_expired_token(server: FakeApiServer, api: Any) -> None:
     assert (await source.list(ListOptions())).items == []
 
 
-async def test_a_refresh_hook(server: FakeApiServer, api: Any) -> None:
+async def test_refresh_hook_runs_before_every_request(server: FakeApiServer, api: Any) -> None:
     """When the client refreshes its token itself before each request, every request should carry the fresh one."""
     if not inspect.iscoroutinefunction(api.configuration.get_api_key_with_prefix):
         pytest.skip("kubernetes-asyncio before 33.3 awaits no hook; a plain one is in test_f20_token_rotation.py")
@@ -120,8 +120,8 @@ async def test_a_refresh_hook(server: FakeApiServer, api: Any) -> None:
     assert answered(server) == [("list", 200)] * 2
 
 
-async def test_a_token_from_a_file(client: str, server: FakeApiServer) -> None:
-    """When the file of the token ends with a line break, as a kubeconfig's `tokenFile` may, the token should work without it."""
+async def test_trailing_newline_is_stripped_from_the_token(client: str, server: FakeApiServer) -> None:
+    """When a token ends with a newline, as a `tokenFile` may, it should send the token without the newline."""
     server.tokens = {"t-1"}
     async with open_client(client, server.url, token="t-1\r\n") as api:
         await ApiListerWatcher(api, WIDGETS).list(ListOptions())
@@ -139,8 +139,10 @@ async def test_a_token_from_a_file(client: str, server: FakeApiServer) -> None:
     ],
     ids=["403", "410", "proxy", "reset", "silence"],
 )
-async def test_trouble(server: FakeApiServer, api: Any, fault: Any, status: int, reason: str) -> None:
-    """When the server refuses or breaks off, the error should say the same through both clients."""
+async def test_both_clients_report_the_same_errors(
+    server: FakeApiServer, api: Any, fault: Any, status: int, reason: str
+) -> None:
+    """When the server rejects a request or disconnects, it should raise the same ApiError with either client."""
     server.create(WIDGETS, {"metadata": {"name": "a"}})
     server.faults.add(match("list"), fault)
     with pytest.raises(ApiError) as caught:
@@ -156,8 +158,8 @@ async def test_a_watch_outlives_the_clients_own_limit(server: FakeApiServer, api
     assert [item.key for item in found] == ["default/late"]  # type: ignore[union-attr]  # an Item, by the line above
 
 
-async def test_no_connection_is_left_behind(server: FakeApiServer, api: Any) -> None:
-    """When requests end in every way, no connection should stay with an answer half read."""
+async def test_partly_read_responses_leak_no_connection(server: FakeApiServer, api: Any) -> None:
+    """When a watch or an error response is only partly read, it should close the connection."""
     server.create(WIDGETS, {"metadata": {"name": "a"}})
     source = ApiListerWatcher(api, WIDGETS)
     async with source.watch(WatchOptions(resource_version="0", timeout=300)) as events:
@@ -169,8 +171,8 @@ async def test_no_connection_is_left_behind(server: FakeApiServer, api: Any) -> 
     await server.wait_until(lambda: server.open_connections <= 1)
 
 
-async def test_the_client_retries_by_itself(client: str, server: FakeApiServer) -> None:
-    """When the official client was told to honour Retry-After itself, what it raises in the end should be the refusal."""
+async def test_exhausted_client_retries_raise_the_429(client: str, server: FakeApiServer) -> None:
+    """When the official client exhausts its own retries, it should raise the server's 429 with its Retry-After."""
     answer = faults.status_answer(429, "TooManyRequests", "slow down", retry_after=1)
     server.faults.add(match("list"), answer, times=None)
     async with open_client(client, server.url, retries=2, client_go_retries=True) as api:
@@ -193,8 +195,8 @@ async def test_a_post_is_sent_once(client: str, server: FakeApiServer) -> None:
     assert json.loads(request.body) == body
 
 
-async def test_the_blocking_client(client: str) -> None:
-    """When somebody brings the package's blocking client, it should be refused at once, with the name of the right one."""
+async def test_blocking_client_is_rejected(client: str) -> None:
+    """When the official blocking client is passed, it should raise a TypeError that names the asyncio client."""
     api = open_blocking_client(client)
     for make in (lambda: ApiListerWatcher(api, WIDGETS), lambda: InformerFactory(api), lambda: find_api_client(api)):
         with pytest.raises(TypeError, match=r"blocks the event loop; use kubernetes\.aio"):
@@ -202,7 +204,7 @@ async def test_the_blocking_client(client: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["CoreV1Api", "CustomObjectsApi"])
-async def test_api_objects(client: str, server: FakeApiServer, api: Any, name: str) -> None:
+async def test_api_object_is_accepted_as_a_client(client: str, server: FakeApiServer, api: Any, name: str) -> None:
     """When an API object is passed in place of its ApiClient, that client should be used."""
     objects = getattr(importlib.import_module(f"{client}.client"), name)(api)
     assert (await ApiListerWatcher(objects, WIDGETS).list(ListOptions())).items == []
@@ -212,27 +214,27 @@ async def test_api_objects(client: str, server: FakeApiServer, api: Any, name: s
 
 
 @pytest.mark.parametrize("make", [lambda _: None, lambda _: "https://host", type, lambda api: api.configuration])
-async def test_what_is_no_client(client: str, api: Any, make: Any) -> None:
-    """When anything else is passed, it should be refused at once, with what is needed."""
+async def test_non_client_argument_is_rejected(client: str, api: Any, make: Any) -> None:
+    """When the argument is not an ApiClient, it should raise a TypeError that names the required type."""
     for take in (InformerFactory, lambda api: ApiListerWatcher(api, WIDGETS)):
         with pytest.raises(TypeError, match="must be an ApiClient of kubernetes_asyncio"):
             take(make(api))
 
 
-async def test_a_class_instead_of_a_client(client: str, api: Any) -> None:
+async def test_client_class_is_rejected(client: str, api: Any) -> None:
     """When the class of a client is passed, it should ask for an instance."""
     with pytest.raises(TypeError, match=r"not the class \w+; pass an instance"):
         InformerFactory(type(api))
 
 
-def test_what_is_no_refusal(client: str) -> None:
-    """When an exception has no status, it should stay what it is: a bug of the client's is no answer of the server's."""
+def test_exception_without_a_status_is_not_a_server_response(client: str) -> None:
+    """When an exception has no HTTP status, it should not be treated as a response from the server."""
     assert refusal(ValueError("x")) is None
     assert refusal(ApiError("no connection")) is None
 
 
-async def test_no_configuration(client: str) -> None:
-    """When a client was made before a configuration was loaded, it should be refused at once, with what to do."""
+async def test_unconfigured_client_is_rejected(client: str) -> None:
+    """When a client has no server address, it should raise a ValueError that says to load a configuration first."""
     async with open_client(client, "") as api:
         for take in (InformerFactory, lambda api: ApiListerWatcher(api, WIDGETS)):
             with pytest.raises(ValueError, match=r"has no server address; load a configuration before"):

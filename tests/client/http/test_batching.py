@@ -46,14 +46,14 @@ async def test_a_quiet_stream_is_read_at_once(pauses: list[float]) -> None:
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_a_busy_stream_is_read_in_batches() -> None:
-    """When events come fast, they should wait for each other, 20 ms at most, and no longer once the stream is quiet."""
+    """When events arrive rapidly, it should batch them for at most 20 ms, and stop batching once the stream is quiet."""
     *busy, single = await delays([*[0.001] * 100, 0.1])
     assert sum(delay > 0 for delay in busy) > 80
     assert max(busy) <= 0.02
     assert single == 0
 
 
-async def test_a_batch_is_bounded() -> None:
+async def test_full_batch_is_read_before_the_delay_ends() -> None:
     """When a busy stream brings many bytes, they should be read long before the delay is over."""
     found = await delays([0.001] * 40, size=batching.BUSY_BYTES // 2)
     assert max(found[:-2]) < 0.005
@@ -61,14 +61,16 @@ async def test_a_batch_is_bounded() -> None:
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 async def test_the_time_for_a_batch_counts_as_delay() -> None:
-    """When a batch takes a while to handle, the events that come meanwhile should wait no longer for it."""
+    """When processing a batch takes time, it should still delay the following events by at most 20 ms."""
     assert max(await delays([0.001] * 100, work=0.0004)) <= 0.02
 
 
 @pytest.mark.skipif(not batching._HAS_LOW_WATER_MARK, reason="this kernel collects nothing")
 @pytest.mark.parametrize(("parts", "late"), [(100, 1e-6), (70, 0.02), (110, 1e-6)])
 async def test_a_slow_list_is_read_in_batches(parts: int, late: float) -> None:
-    """When a server writes a large page bit by bit, it should be read in fewer steps, and its end wait only if it comes early."""
+    """When a large page arrives in small parts, it should batch reads, and finish late only if the page is shorter than
+    expected.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         server.faults.add(match("list"), faults.Script(*[faults.Wait(0.001), bytes(15_000)] * parts))
         clock = asyncio.get_running_loop().time

@@ -67,20 +67,20 @@ BLOCKING = {
         (lambda api: LeaderElector(api, "operator"), "kubernetes_asyncio.client.ApiClient"),
     ],
 )
-async def test_rejected_before_any_request(kind, call, advice):
+async def test_blocking_client_is_rejected_before_any_request(kind, call, advice):
     """When an asyncio entry point gets a blocking client, it should send nothing and name what to use instead."""
     with pytest.raises(TypeError, match=f"blocks the event loop; use kubernetes.aio.*{advice}"):
         await call(BLOCKING[kind]())
 
 
-def test_a_blocking_connection():
+def test_blocking_connection_is_rejected_with_alternatives():
     """When the result of blocking.connect() is passed, the error should name the asyncio and the blocking way."""
     connection = blocking.Connection(contextlib.nullcontext(SimpleNamespace()))
     with connection, pytest.raises(TypeError, match=r"async with informer\.connect.*use informer\.blocking\.Informer"):
         InformerFactory(connection)
 
 
-def test_a_connection_that_was_not_entered():
+def test_unentered_connection_is_rejected():
     """When the result of connect() is passed without `async with`, the error should say to enter it."""
     with pytest.raises(TypeError, match="enter it first: `async with informer"):
         InformerFactory(connect())
@@ -113,6 +113,6 @@ class OtherTransport(OldClient):
     ],
     ids=lambda client: type(client).__name__,
 )
-def test_a_client_that_may_return_an_awaitable(client):
+def test_client_that_may_return_an_awaitable_is_accepted(client):
     """When a client's requests do not go through the blocking implementation, it should be accepted."""
     assert find_api_client(client) is client

@@ -78,8 +78,10 @@ LINE = st.binary(max_size=12).map(lambda line: line.replace(b"\n", b"")) | st.sa
 
 
 @given(st.lists(LINE, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40))
-def test_any_chunks(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
-    """When any lines come in any chunks, they should be those lines, split at 0x0A only, and the torn rest set apart."""
+def test_lines_do_not_depend_on_chunk_boundaries(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
+    """When lines arrive in arbitrary chunks, it should split only at 0x0A and keep an unterminated last line
+    separately.
+    """
     data = b"".join(line + b"\n" for line in lines) + rest
     reader = lines_of(Response(*cut(data, sizes)))
 
@@ -93,8 +95,10 @@ def test_any_chunks(lines: list[bytes], rest: bytes, sizes: list[int]) -> None:
 
 
 @given(st.lists(LINE, min_size=1, max_size=12), LINE, st.lists(st.integers(1, 9), max_size=40), st.data())
-def test_any_rest(lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject) -> None:
-    """When a line turns out to be no event, it and all that follows should come as one body."""
+def test_rest_returns_the_line_and_the_remaining_body(
+    lines: list[bytes], torn: bytes, sizes: list[int], data: st.DataObject
+) -> None:
+    """When a line is not a watch event, it should return that line and all that follows from `rest()`."""
     lines = [line for line in lines if line not in (b"", b"\r")] or [b"x"]
     at = data.draw(st.integers(0, len(lines) - 1))
     body = b"".join(line + b"\n" for line in lines) + torn
@@ -110,7 +114,7 @@ def test_any_rest(lines: list[bytes], torn: bytes, sizes: list[int], data: st.Da
 
 
 async def test_rest_is_bounded() -> None:
-    """When a body that holds no events never ends, its beginning should be enough."""
+    """When a body without events is very long or truncated, it should return only its beginning from `rest()`."""
     reader = lines_of(Response(b"<html>\n", *[b"x" * 1000] * 1000))
     async for line in each(reader):
         assert await reader.rest(line) == (b"<html>\n" + b"x" * 100_000)[: transport.ERROR_BYTES]
@@ -122,8 +126,8 @@ async def test_rest_is_bounded() -> None:
             break
 
 
-async def test_a_line_in_small_chunks() -> None:
-    """When a line of 3 MiB comes in small chunks, each should be looked at once, or it takes seconds."""
+async def test_long_line_is_scanned_in_linear_time() -> None:
+    """When a 3 MiB line arrives in small chunks, it should scan each chunk only once."""
     data = b"x" * (3 << 20) + b"\n"
     chunks = cut(data, [1024] * 3072)[::-1]
 
@@ -148,8 +152,8 @@ async def test_a_line_in_small_chunks() -> None:
     ],
     ids=["growing", "in one chunk", "after another line", "between lines"],
 )
-async def test_too_large(chunks: list[bytes], named: str) -> None:
-    """When a line is larger than allowed, it should be an error with the name where known, before all of it is in memory."""
+async def test_oversized_line_raises_item_too_large(chunks: list[bytes], named: str) -> None:
+    """When a line exceeds the limit, it should raise ItemTooLargeError, with the object's name if it is known."""
     response = Response(*chunks)
     with pytest.raises(ItemTooLargeError, match="a line of more than 2000 bytes.*raise max_object_bytes") as caught:
         async for line in each(lines_of(response, 2000)):
@@ -158,7 +162,7 @@ async def test_too_large(chunks: list[bytes], named: str) -> None:
     assert ("an object named" in str(caught.value)) == bool(named)
 
 
-async def test_endless_line() -> None:
+async def test_endless_line_uses_bounded_memory() -> None:
     """When a line never ends, memory should stay near the limit."""
     chunk = b"x" * 65536
 
@@ -178,16 +182,16 @@ async def test_endless_line() -> None:
         tracemalloc.stop()
 
 
-async def test_lines_are_limited_to_exactly_the_limit() -> None:
-    """When a line is exactly as large as allowed, it should come."""
+async def test_line_exactly_at_the_limit_is_delivered() -> None:
+    """When a line is exactly as large as the limit, it should be delivered."""
     assert [len(x) async for x in each(lines_of(Response(b"x" * 1999, b"x\n", b"y" * 2000), 2000))] == [2000]
 
 
 # ---------------------------------------------------------------------- parts
 
 
-async def test_only_the_servers_time_counts() -> None:
-    """When a reader is slow, its time should not count against the server's, whose pauses add up."""
+async def test_timeout_counts_only_time_spent_waiting() -> None:
+    """When the reader is slow, it should count only the total time spent waiting for the server towards the timeout."""
     script = faults.Script(b"a", faults.Wait(104), b"b", faults.Wait(4), b"c", faults.Wait(4), b"d")
     server = FakeApiServer([WIDGETS])
     server.faults.add(match("list"), script)
@@ -255,7 +259,9 @@ async def answer(
 @pytest.mark.parametrize("end", ["plain", "TLS", "abrupt"])
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])
 @pytest.mark.parametrize("framing", ["length", "chunks", "none"])
-async def test_a_slow_reader_gets_all(framing: str, encoding: str, end: str, count: int, tls: ssl.SSLContext) -> None:
+async def test_slow_reader_gets_every_byte_after_the_connection_closes(
+    framing: str, encoding: str, end: str, count: int, tls: ssl.SSLContext
+) -> None:
     """When the connection has ended long before the reader is done, it should get every byte, however they were sent."""
     text, found = rows(count), []
     async with answer(text, framing, encoding, None if end == "plain" else tls, abrupt=end == "abrupt") as response:
@@ -266,16 +272,16 @@ async def test_a_slow_reader_gets_all(framing: str, encoding: str, end: str, cou
     assert b"".join(found) == text
 
 
-async def test_little_is_read_ahead() -> None:
-    """When the reader of a list is busy, the rest of the answer should wait outside the process."""
+async def test_read_ahead_is_bounded() -> None:
+    """When the reader of a list is busy, it should buffer only part of the response."""
     async with answer(text := rows(6_000), "chunks", "identity") as response:
         Body(response, WHAT, seconds=10, since=0)
         await asyncio.sleep(1)
         assert 0 < response.content.total_bytes < len(text)
 
 
-async def test_a_watch_goes_on_after_its_buffer_was_full() -> None:
-    """When so many events have piled up that reading was paused, all of them should come."""
+async def test_watch_resumes_after_its_buffer_was_full() -> None:
+    """When a full buffer has paused reading, it should resume and deliver every event."""
     async with answer(text := rows(6_000), "chunks", "identity") as response:
         lines = lines_of(response)
         await asyncio.sleep(1)

@@ -116,7 +116,7 @@ async def test_every_page_arrives(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """When a page and the end of its connection come while the reader is busy, it should get all of it."""
+    """When the proxy sends a page and closes the connection while the reader is busy, it should deliver every item."""
     isolate(monkeypatch, tmp_path)
     with proxy(tls, megabytes, compresses=compresses, announced=announced) as url:
         kubeconfig = write(tmp_path / "config", {"server": url, "insecure-skip-tls-verify": True})
@@ -125,8 +125,12 @@ async def test_every_page_arrives(
 
 
 @adjustable
-async def test_a_larger_page_without_notice(tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a page is larger than is read ahead, and nothing says that the connection will end, a second attempt should succeed."""
+async def test_large_page_lost_to_an_unannounced_close_succeeds_on_retry(
+    tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a page exceeds the read-ahead buffer and the proxy closes without notice, it should succeed on the second
+    attempt.
+    """
     read, barrier = Body.read, threading.Barrier(2, timeout=60)
 
     # The source learns from a broken page. If the proxy closed too late, the first page would not break, and the second

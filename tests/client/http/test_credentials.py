@@ -73,7 +73,7 @@ def jwt(subject: str, serial: int = 0) -> str:
 
 
 @pytest.mark.long
-async def test_exec_plugin(client: str, server: FakeApiServer, home: Home) -> None:
+async def test_exec_plugin_runs_once_for_all_informers(client: str, server: FakeApiServer, home: Home) -> None:
     """When the token of an exec plugin expires, the factory's informers should ask the plugin again, once for all of them."""
     home.token.write_text("t-1")
     server.tokens = {"t-2"}
@@ -86,10 +86,12 @@ async def test_exec_plugin(client: str, server: FakeApiServer, home: Home) -> No
     assert home.runs.read_text() == "xx", "once by the client, once after the 401s"
 
 
-async def test_several_files(
+async def test_relative_plugin_is_found_in_a_merged_kubeconfig(
     client: str, server: FakeApiServer, home: Home, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When KUBECONFIG names several files, one of them empty, and the plugin stands beside its file, it should be asked."""
+    """When KUBECONFIG lists several files, it should resolve an exec plugin's path relative to the file that defines
+    it.
+    """
     (tmp_path / "empty").touch()
     monkeypatch.setenv("KUBECONFIG", f"{tmp_path / 'empty'}{os.pathsep}{home.kubeconfig}")
     home.plugin["exec"]["command"] = home.relative_command
@@ -102,7 +104,7 @@ async def test_several_files(
         assert api.configuration.api_key["BearerToken"] == "Bearer t-2"
 
 
-async def test_the_same_token_again(
+async def test_unchanged_token_raises_the_401_and_logs_advice(
     client: str, server: FakeApiServer, home: Home, caplog: pytest.LogCaptureFixture
 ) -> None:
     """When the plugin has no newer token, the error should stay the server's 401, and a log line say what to do."""
@@ -125,10 +127,10 @@ async def test_the_same_token_again(
         ("opaque-1", "opaque-2", True),
     ],
 )
-async def test_never_another_identity(
+async def test_token_of_another_subject_is_not_adopted(
     client: str, server: FakeApiServer, home: Home, refused: str, offered: str, accepted: bool
 ) -> None:
-    """When the default kubeconfig is about another subject than the refused token, the client should not become that one."""
+    """When the default kubeconfig's token has a different subject than the rejected token, it should not be used."""
     home.token.write_text(offered)
     server.tokens = {offered}
     async with open_client(client, server.url, token=refused) as api:
@@ -138,8 +140,10 @@ async def test_never_another_identity(
         assert api.configuration.api_key["BearerToken"] == f"Bearer {offered if accepted else refused}"
 
 
-async def test_whose_token_it_was(client: str, server: FakeApiServer, home: Home) -> None:
-    """When the kubeconfig has several users for the server, only the one that the token can be from should be asked."""
+async def test_token_is_refreshed_only_from_an_unambiguous_user(client: str, server: FakeApiServer, home: Home) -> None:
+    """When the kubeconfig has several users for the server, it should refresh only from the one user that can own the
+    token.
+    """
     home.token.write_text("fresh")
     server.tokens = {"fresh"}
     cases: list[tuple[dict[str, Any], str, str]] = [
@@ -157,8 +161,10 @@ async def test_whose_token_it_was(client: str, server: FakeApiServer, home: Home
 
 
 @pytest.mark.parametrize("content", ["", "[]", "contexts: 5", "contexts: [{}]", "a: [", "\xff"])
-async def test_kubeconfigs_of_any_kind(client: str, server: FakeApiServer, home: Home, content: str) -> None:
-    """When the default kubeconfig is missing or damaged, the error should still be the server's 401."""
+async def test_malformed_kubeconfig_does_not_mask_the_401(
+    client: str, server: FakeApiServer, home: Home, content: str
+) -> None:
+    """When the default kubeconfig is empty or malformed, it should still raise the server's 401."""
     home.kubeconfig.write_bytes(content.encode("latin-1"))
     server.tokens = {"other"}
     async with open_client(client, server.url, token="t-1") as api:
@@ -167,8 +173,10 @@ async def test_kubeconfigs_of_any_kind(client: str, server: FakeApiServer, home:
 
 
 @pytest.mark.long
-async def test_the_factory_passes_a_function_on(client: str, server: FakeApiServer, home: Home) -> None:
-    """When a factory is told how to get fresh credentials, all its informers should do so, and not read the kubeconfig."""
+async def test_factory_on_unauthorized_replaces_the_kubeconfig_refresh(
+    client: str, server: FakeApiServer, home: Home
+) -> None:
+    """When a factory has `on_unauthorized`, it should call that after a 401 instead of the kubeconfig's exec plugin."""
     server.tokens = {"t-2"}
     asked: list[str] = []
     async with open_client(client, server.url, token="t-1") as api:

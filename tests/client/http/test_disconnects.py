@@ -30,8 +30,10 @@ def _any_aiohttp(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.usefixtures("_any_aiohttp")
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_a_new_session_under_a_watch(package: str) -> None:
-    """When a program replaces the session of its client and closes the old one, the cache should go on within seconds."""
+async def test_watch_resumes_after_the_session_is_replaced(package: str) -> None:
+    """When the caller replaces and closes the client's session, it should resume the watch within seconds, without a
+    relist.
+    """
     async with FakeApiServer([WIDGETS]) as server, open_client(package, server.url) as api:
         async with InformerFactory(api) as factory:
             informer = factory.informer(WIDGETS)
@@ -81,8 +83,8 @@ READERS: dict[str, Callable[[Any], Any]] = {
 @pytest.mark.parametrize("status", [200, 500])
 @pytest.mark.parametrize("end", ["closed client", "malformed chunk"])
 @pytest.mark.parametrize("reader", READERS)
-async def test_an_end_that_aiohttp_hides(reader: str, end: str, status: int) -> None:
-    """When aiohttp gives up a connection in the middle of an answer, any reader should get an ApiError within seconds."""
+async def test_silently_dropped_connection_raises_api_error(reader: str, end: str, status: int) -> None:
+    """When aiohttp drops a connection in the middle of a response, it should raise ApiError within seconds."""
     async with stalled(b"HTTP/1.1 %d X\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n" % status) as (api, writers):
         reading = asyncio.create_task(READERS[reader](api))
         await asyncio.sleep(1)
@@ -94,8 +96,8 @@ async def test_an_end_that_aiohttp_hides(reader: str, end: str, status: int) -> 
             await asyncio.wait_for(reading, 3)
 
 
-async def test_an_idle_connection_is_reset(caplog: pytest.LogCaptureFixture) -> None:
-    """When a connection is reset after its answer, nothing should be logged."""
+async def test_reset_of_an_idle_connection_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    """When a connection is reset after its response is complete, it should log nothing."""
     async with stalled(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{") as (api, writers):
         reading = asyncio.create_task(request(api, "GET", "/", timeout=30))
         await asyncio.sleep(1)
@@ -110,8 +112,8 @@ async def test_an_idle_connection_is_reset(caplog: pytest.LogCaptureFixture) -> 
 
 
 @pytest.mark.skipif(not hasattr(ResponseHandler, "closed"), reason="aiohttp before 3.12 keeps no such error")
-async def test_a_watch_that_fails_as_the_loop_ends() -> None:
-    """When the connection of a watch that was left ends with an error, it should leave asyncio nothing to log at the exit."""
+async def test_closed_watch_leaves_no_unretrieved_exception() -> None:
+    """When the connection of a closed watch fails, it should leave no unretrieved exception for asyncio to log."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         watching = transport.get(api, WIDGETS.path(), {"watch": "true"}, what="watch", first_byte=30, headers={})
         async with watching as response:

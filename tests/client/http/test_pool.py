@@ -33,10 +33,10 @@ LEASES = Resource.parse("leases.v1.coordination.k8s.io")
         *(pytest.param(*one.values, 4, 9, marks=one.marks) for one in CLIENTS),
     ],
 )
-async def test_more_watches_than_connections(
+async def test_watches_do_not_exhaust_the_connection_pool(
     package: str, size: int, count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When there are more watches than the client has connections, all should be open, writes pass, and none stay behind."""
+    """When watches outnumber the pool's connections, it should open them all, still send writes and leak no connection."""
     isolate(monkeypatch, tmp_path)
     namespaces = [f"n{number}" for number in range(count)]
     async with FakeApiServer([WIDGETS]) as server:
@@ -63,10 +63,10 @@ async def test_more_watches_than_connections(
 
 @pytest.mark.parametrize("package", ["connect", *CLIENTS])
 @pytest.mark.parametrize("change", ["header", "session", "session with a trace"])
-async def test_the_session_of_the_program(
+async def test_custom_session_applies_to_every_request(
     package: str, change: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When a program has set up its session, every list, watch and request for a lease should carry what that adds."""
+    """When the caller's session adds a header, it should be sent with every list, watch and Lease request."""
     isolate(monkeypatch, tmp_path)
 
     async def sign(_session: object, _context: object, request: aiohttp.TraceRequestStartParams) -> None:
@@ -96,8 +96,8 @@ async def test_the_session_of_the_program(
 @pytest.mark.skipif(
     Version(aiohttp.__version__) < Version("3.10.11"), reason="this aiohttp lets no request pass one that waits"
 )
-async def test_a_lease_does_not_queue() -> None:
-    """When the program's session is full and more of its requests wait, each renewal should be on time, and the limit hold some back."""
+async def test_lease_renewal_bypasses_a_full_pool() -> None:
+    """When the caller's connection pool is full, it should renew the Lease on time while other requests stay queued."""
     async with FakeApiServer([WIDGETS, LEASES]) as server, server.api_client() as api:
         await api.rest_client.close()
         session = api.rest_client.pool_manager = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=2))
@@ -125,8 +125,10 @@ class FixedConnector(aiohttp.TCPConnector):
     _limit = property(lambda _: 4, lambda *_: None)  # type: ignore[assignment]
 
 
-async def test_a_limit_that_cannot_be_raised(caplog: pytest.LogCaptureFixture) -> None:
-    """When the pool cannot grow, watches should leave room for writes, and the others say what to change until there is room."""
+async def test_fixed_pool_reserves_room_for_writes(caplog: pytest.LogCaptureFixture) -> None:
+    """When the pool cannot grow, it should reserve room for writes, log advice, and start excess watches once there is
+    room.
+    """
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         await api.rest_client.close()
         api.rest_client.pool_manager = aiohttp.ClientSession(connector=FixedConnector())
@@ -143,7 +145,7 @@ async def test_a_limit_that_cannot_be_raised(caplog: pytest.LogCaptureFixture) -
             assert [one.name for one in informer.lister.list()] == ["one"]
 
 
-def test_too_many_open_files() -> None:
+def test_emfile_error_names_the_ulimit() -> None:
     """When the process may open no more files, the error should name the limit."""
     with pytest.raises(ApiError, match="raise `ulimit -n`"), transport.errors_as_api_error("watch pods", 1):
         raise OSError(errno.EMFILE, "Too many open files")

@@ -12,8 +12,8 @@ from informer.testing import FakeApiServer, faults, match
 WIDGETS = Resource("example.test", "v1", "widgets", kind="Widget")
 
 
-async def test_reads_and_writes(caplog):
-    """When answers repeat a warning, it should be logged once for all objects of the resource, and quote nothing sensitive."""
+async def test_repeated_warning_is_logged_once_per_resource(caplog):
+    """When responses repeat a warning, it should be logged once per resource, with sensitive content redacted."""
     async with FakeApiServer([WIDGETS]) as server, server.api_client() as api:
         for verb, header in (
             ("list", '299 - "v1 is deprecated", 110 proxy "stale"'),
@@ -33,7 +33,7 @@ async def test_reads_and_writes(caplog):
     ]
 
 
-def test_bounded_memory(caplog):
+def test_least_recently_seen_warning_is_forgotten(caplog):
     """When warnings keep differing, it should forget the oldest, but not one that keeps coming."""
     for number in (*range(REMEMBERED), 0):
         headers = CIMultiDict([("Warning", '299 - "always"'), ("Warning", f'299 - "{number}"')])

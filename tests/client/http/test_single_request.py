@@ -19,8 +19,10 @@ PATH = "/api/v1/namespaces/shop/configmaps/c"
 
 
 @pytest.mark.parametrize("renewed", [True, False])
-async def test_a_token_that_runs_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewed: bool) -> None:
-    """When the server refuses a token, the kubeconfig should be read again, and the request sent once more if it has another."""
+async def test_401_is_retried_only_with_a_new_token(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewed: bool
+) -> None:
+    """When the server rejects a token, it should reload the kubeconfig and retry only if the token has changed."""
     kubeconfig = tmp_path / "kubeconfig"
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
     async with FakeApiServer([CONFIG_MAPS]) as server:
@@ -40,8 +42,8 @@ async def test_a_token_that_runs_out(tmp_path: Path, monkeypatch: pytest.MonkeyP
             assert len(server.requests) == (3 if renewed else 2)
 
 
-async def test_a_server_that_refuses_every_token(monkeypatch: pytest.MonkeyPatch) -> None:
-    """When a plugin makes another token each time, and the server refuses them all, the second refusal should be the last."""
+async def test_401_is_retried_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the server rejects every refreshed token, it should raise after the second 401."""
     made: list[str] = []
 
     async def refresh(api: Any, _refused: int) -> None:
@@ -58,8 +60,8 @@ async def test_a_server_that_refuses_every_token(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize(("status", "text"), [(409, "409: GET"), (200, "ConnectionError")])
-async def test_an_answer_that_is_cut(status: int, text: str) -> None:
-    """When a connection breaks in the middle of an answer, a refusal should be one all the same, and an object be none."""
+async def test_truncated_response_raises_api_error(status: int, text: str) -> None:
+    """When a response is truncated, it should raise its error status, or a connection error if the status was 200."""
     async with FakeApiServer([CONFIG_MAPS]) as server, server.api_client() as api:
         server.faults.add(match(), faults.Script(b'{"kind":"', End.DROP, status=status))
         with pytest.raises(ApiError, match=text):

@@ -61,8 +61,8 @@ DATE = "Thu, 01 Jan 2026 00:00:00 GMT"
         (200, b"", "UnreadableAnswer: list widgets"),
     ],
 )
-def test_status_error(status: int, body: bytes, expected: str) -> None:
-    """When an answer is not the one hoped for, its code, reason and words should be passed on, in one printable line."""
+def test_error_response_becomes_one_printable_line(status: int, body: bytes, expected: str) -> None:
+    """When a response is an error, it should report the code, reason and message in one printable line."""
     error = transport.status_error(WHAT, status, body, {})
     assert str(error).startswith(expected)
     assert str(error).isprintable()
@@ -71,7 +71,7 @@ def test_status_error(status: int, body: bytes, expected: str) -> None:
 
 
 def test_messages_are_bounded() -> None:
-    """When a server says very much, it should be cut."""
+    """When the server's error message is very long, it should be truncated."""
     for body in (b"x" * 60_000, json.dumps(STATUS | {"message": "x " * 60_000}).encode()):
         assert len(str(transport.status_error(WHAT, 500, body, {}))) < 1100
 
@@ -103,20 +103,20 @@ def test_messages_are_bounded() -> None:
         ({"Retry-After": "inf"}, None, None),
     ],
 )
-def test_retry_after(headers: Mapping[str, str], in_body: int | None, seconds: float | None) -> None:
-    """When a server asks to wait, in seconds or until a date, in a header or in the body, the longest should count."""
+def test_longest_retry_after_wins(headers: Mapping[str, str], in_body: int | None, seconds: float | None) -> None:
+    """When a response has a Retry-After header, `retryAfterSeconds` or both, it should use the longest delay."""
     body = json.dumps(STATUS | ({"details": {"retryAfterSeconds": in_body}} if in_body else {})).encode()
     assert transport.status_error(WHAT, 429, body, headers).retry_after == seconds
 
 
-def test_long_digits() -> None:
+def test_huge_retry_after_is_parsed() -> None:
     """When Retry-After has thousands of digits, it should be a number and not an error."""
     error = transport.status_error(WHAT, 429, b"", {"Retry-After": "9" * 10_000})
     assert error.retry_after is not None
     assert error.retry_after > 1e6
 
 
-def test_causes() -> None:
+def test_status_causes_are_preserved() -> None:
     """When a Status has causes, they should be passed on."""
     cause = {"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}
     body = json.dumps(STATUS | {"reason": "Timeout", "details": {"causes": [cause]}}).encode()
@@ -135,7 +135,7 @@ def rejected_patch(value):
 
 
 @pytest.mark.parametrize("size", [1, 5000])
-def test_the_reason_of_a_rejected_patch(size):
+def test_rejected_patch_message_keeps_its_reason(size):
     """When the server quotes a patched object of any size, the message should still end with the reason."""
     text = str(transport.status_error(WHAT, 422, rejected_patch('": ' * size), {}))
     assert text.endswith(f": {WRONG_TYPE}")
@@ -144,7 +144,7 @@ def test_the_reason_of_a_rejected_patch(size):
 
 
 @pytest.mark.parametrize("size", [1, 500])
-def test_the_causes_of_a_sensitive_resource(size):
+def test_rejected_secret_patch_leaks_no_values(size):
     """When the server quotes a patched Secret, no attribute of the error should hold its values."""
     error = transport.status_error(WHAT, 422, rejected_patch("hunter2" * size), {}, sensitive=True)
     assert "hunter2" not in repr(vars(error))
@@ -168,8 +168,8 @@ async def fetch(api: Any, *, first_byte: float = 30.0) -> bytes:
         return bytes(await response.read())
 
 
-async def test_get(server: FakeApiServer) -> None:
-    """When the answer is 200, it should be readable, and its connection be used again."""
+async def test_successful_get_reuses_its_connection(server: FakeApiServer) -> None:
+    """When the response is 200, it should return the body and reuse the connection."""
     async with server.api_client() as api:
         for _ in range(2):
             assert json.loads(await fetch(api))["kind"] == "WidgetList"
@@ -181,8 +181,8 @@ async def test_get(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 10, 100_000])
-async def test_error_bodies(server: FakeApiServer, size: int) -> None:
-    """When a refusal has a body of any size, it should be one error, and no half-read connection be used again."""
+async def test_error_body_does_not_affect_the_next_request(server: FakeApiServer, size: int) -> None:
+    """When an error response has a body of any size, it should raise ApiError and not reuse a partly read connection."""
     server.faults.add(match("list"), faults.Answer(503, "x" * size, content_type="text/plain"))
     async with server.api_client() as api:
         with pytest.raises(ApiError, match="503 ServiceUnavailable: list widgets"):
@@ -191,8 +191,8 @@ async def test_error_bodies(server: FakeApiServer, size: int) -> None:
         assert server.open_connections == 1
 
 
-async def test_stalled_error_body(server: FakeApiServer) -> None:
-    """When a refusal's body never ends, its status should be told after a few seconds all the same."""
+async def test_stalled_error_body_still_reports_the_status(server: FakeApiServer) -> None:
+    """When the body of an error response stalls, it should raise the status after 5 s."""
     server.faults.add(match("list"), faults.Script(b"slow", End.STALL, status=429, headers={"Retry-After": "7"}))
     begin = asyncio.get_running_loop().time()
     async with server.api_client() as api:
@@ -203,8 +203,8 @@ async def test_stalled_error_body(server: FakeApiServer) -> None:
     assert asyncio.get_running_loop().time() - begin == pytest.approx(5, abs=1)
 
 
-async def test_no_answer(server: FakeApiServer) -> None:
-    """When not even headers come, it should give up after the first-byte limit and close the connection."""
+async def test_missing_response_headers_time_out(server: FakeApiServer) -> None:
+    """When no response headers arrive, it should fail at the first-byte timeout and close the connection."""
     server.faults.add(match("list"), faults.NoAnswer())
     begin = asyncio.get_running_loop().time()
     async with server.api_client() as api:
@@ -215,8 +215,8 @@ async def test_no_answer(server: FakeApiServer) -> None:
 
 
 @pytest.mark.parametrize("end", [End.RESET, End.DROP])
-async def test_broken_before_the_answer(server: FakeApiServer, end: End) -> None:
-    """When the connection breaks before the answer, it should be a connection error."""
+async def test_disconnect_before_the_response_is_a_connection_error(server: FakeApiServer, end: End) -> None:
+    """When the connection breaks before the response, it should raise a connection error."""
     server.faults.add(match("list"), faults.NoAnswer(end), times=2)  # aiohttp itself sends a GET once more
     async with server.api_client() as api:
         with pytest.raises(ApiError, match="ConnectionError: list widgets: ") as caught:
@@ -224,8 +224,8 @@ async def test_broken_before_the_answer(server: FakeApiServer, end: End) -> None
     assert caught.value.status == 0
 
 
-async def test_connection_refused() -> None:
-    """When nobody listens, it should be a connection error that names the request."""
+async def test_connection_refused_error_names_the_request() -> None:
+    """When the connection is refused, it should raise a connection error that names the request."""
     async with FakeApiServer([WIDGETS]) as server:
         await server.stop()
         async with server.api_client() as api:
@@ -233,7 +233,7 @@ async def test_connection_refused() -> None:
                 await fetch(api)
 
 
-async def test_no_free_connection(server: FakeApiServer) -> None:
+async def test_exhausted_pool_times_out(server: FakeApiServer) -> None:
     """When the pool of a wrapped client is used up, it should fail after the connect limit and say that there was no connection."""
     async with server.api_client() as api:
         api.rest_client.pool_manager.connector._limit = 1
@@ -245,8 +245,8 @@ async def test_no_free_connection(server: FakeApiServer) -> None:
             assert asyncio.get_running_loop().time() - begin == pytest.approx(10, abs=0.5)
 
 
-async def test_keepalive(server: FakeApiServer) -> None:
-    """When a connection is open, the kernel should be asked to look after it."""
+async def test_tcp_keepalive_is_enabled(server: FakeApiServer) -> None:
+    """When a watch is opened, it should enable TCP keepalive with an idle time of 30 s."""
     async with (
         server.api_client() as api,
         transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response,
@@ -256,8 +256,8 @@ async def test_keepalive(server: FakeApiServer) -> None:
         assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == 30
 
 
-async def test_keepalive_on_macos(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """When the platform has another name for the idle time, it should be set all the same."""
+async def test_keepalive_idle_time_is_set_on_macos(server: FakeApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """When the platform has TCP_KEEPALIVE instead of TCP_KEEPIDLE, it should still set the idle time."""
     option = socket.TCP_KEEPIDLE
     monkeypatch.delattr(socket, "TCP_KEEPIDLE")
     monkeypatch.setattr(socket, "TCP_KEEPALIVE", option, raising=False)
@@ -268,8 +268,8 @@ async def test_keepalive_on_macos(server: FakeApiServer, monkeypatch: pytest.Mon
         assert response.connection.transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, option) == 30
 
 
-async def test_deadline(server: FakeApiServer) -> None:
-    """When the deadline of a stream is over, whoever reads should get an error and the server should see the end."""
+async def test_expired_deadline_closes_the_stream(server: FakeApiServer) -> None:
+    """When a stream outlives its deadline, it should raise a timeout to the reader and close the connection."""
     server.faults.add(match("watch"), faults.Script(b"one\n", End.STALL))
     async with (
         server.api_client() as api,
@@ -286,8 +286,8 @@ async def test_deadline(server: FakeApiServer) -> None:
         await server.wait_until(lambda: server.open_connections == 0)
 
 
-async def test_deadline_in_time(server: FakeApiServer) -> None:
-    """When a stream ends before its deadline, nothing should be left of it."""
+async def test_deadline_is_cancelled_when_the_stream_ends(server: FakeApiServer) -> None:
+    """When a stream ends before its deadline, it should not affect later requests."""
     server.faults.add(match("watch"), faults.Script(b"one\n", faults.Wait(100)))
     async with server.api_client() as api:
         async with transport.get(api, PATH, {"watch": "1"}, what="watch", first_byte=30, headers={}) as response:
@@ -297,8 +297,8 @@ async def test_deadline_in_time(server: FakeApiServer) -> None:
         assert json.loads(await fetch(api))["kind"] == "WidgetList"
 
 
-async def test_an_unread_answer_is_dropped(server: FakeApiServer) -> None:
-    """When a reader leaves an answer that has arrived in full, it should not stay in memory with the idle connection."""
+async def test_unread_response_is_discarded(server: FakeApiServer) -> None:
+    """When a fully received response is left unread, it should not stay buffered with the idle connection."""
     async with server.api_client() as api:
         async with transport.get(api, PATH, {}, what=WHAT, first_byte=30, headers={}) as response:
             await response.content.wait_eof()
