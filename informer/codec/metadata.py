@@ -83,6 +83,8 @@ class ObjectMeta(_Identity, Struct, gc=False, frozen=True, rename="camel"):
     leave out `name`, `namespace`, `uid` and `resource_version`, so `old.metadata == new.metadata` is true after an
     update that changed only the status.
 
+    PyYAML does not recognize the read-only dicts, so pass it a copy, such as `dict(obj.metadata.labels)`.
+
     Attributes:
         generation: The generation of the desired state, or 0 if the object has none.
         creation_timestamp: When the object was created, as an RFC 3339 string.

@@ -63,7 +63,10 @@ async def ask(plugin: Plugin, user: User, cluster: Cluster) -> Status:
     request = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
     variables = {variable.name: variable.value for variable in plugin.env}
     variables["KUBERNETES_EXEC_INFO"] = json.dumps(request)
-    command = user.resolve(plugin.command) if os.sep in plugin.command else plugin.command
+    command = plugin.command
+    if os.sep in command:
+        # For a kubeconfig in memory, `./plugin` resolves to `plugin`, which would be looked up in PATH.
+        command = os.path.join(os.curdir, user.resolve(command))  # noqa: PTH118 - pathlib drops the dot
     seconds = SECONDS_AT_A_TERMINAL if os.isatty(0) or os.isatty(2) else SECONDS
     try:
         async with asyncio.timeout(seconds):

@@ -214,3 +214,13 @@ async def test_bad_content(home: Path, monkeypatch: pytest.MonkeyPatch, kubeconf
     write(home / ".kube/config")
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     assert message in await failure(kubeconfig)
+
+
+@pytest.mark.real_time
+async def test_relative_exec_command_starts_at_the_working_directory(home: Path) -> None:
+    """When the exec command begins with `./`, it should run that file, and not a program of the same name in PATH."""
+    plugin = Plugin(home / "plugin", token="s3cret")
+    (home / "false").write_text('#!/bin/sh\nexec sh "$@"\n')
+    (home / "false").chmod(0o700)
+    async with connect_from_data(content(exec=plugin.user["exec"] | {"command": "./false"}), allow_exec=True):
+        assert len(plugin.calls) == 1
