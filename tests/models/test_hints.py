@@ -82,14 +82,14 @@ class Box(Generic[T]):
         (int | bool, "an integer or true or false", ("integer", "boolean")),
     ],
 )
-def test_expected_values(library, hint, words, json_types):
+def test_missing_field_describes_its_valid_values(library, hint, words, json_types):
     """When a required field is missing, its problem should describe the valid values in words and as JSON types."""
     (problem,) = problems(holder(hint, library), {})
     assert (problem.expected, problem.expected_types) == (words, json_types)
 
 
 @each_library
-def test_literal_with_none(library):
+def test_literal_with_none_is_optional(library):
     """When a Literal includes None, the field may be absent, and its other values should decide the JSON type."""
     model = holder(Literal["a", None], library)
     assert read(model, {}).it is None
@@ -97,13 +97,13 @@ def test_literal_with_none(library):
 
 
 @pytest.mark.parametrize("hint", [Point, Row])
-def test_classes_that_are_arrays(hint):
+def test_array_like_class_is_read_from_an_array(hint):
     """When a NamedTuple or an array-like Struct is used, it should be read from an array and not from an object."""
     assert read(holder(hint), {"it": [1]}).it == hint(1)
     assert "object" not in problems(holder(hint), {"it": {"x": 1}})[0].expected_types
 
 
-def test_message_of_the_error():
+def test_error_names_the_first_invalid_field_or_the_root():
     """When an object is invalid, the exception should name the first invalid field, or say that it is the root."""
 
     @attrs.define
@@ -130,7 +130,7 @@ def test_message_of_the_error():
         (KeyError("size"), "KeyError: 'size' (raised at test_hints.py:"),
     ],
 )
-def test_verdict_or_bug(error, reason):
+def test_constructor_error_gives_its_message_or_its_line(error, reason):
     """When a constructor raises, a ValueError's message should be the reason, and anything else should name its line."""
 
     @dataclasses.dataclass
@@ -142,8 +142,8 @@ def test_verdict_or_bug(error, reason):
     assert problem.reason.rstrip("0123456789)") == reason
 
 
-def test_blame_among_optional_and_required_fields():
-    """When a whole-class validator rejects one optional field, absent and required fields should not share the blame."""
+def test_class_validator_reports_only_the_offending_field():
+    """When a class-level validator rejects one optional field, it should report only that field."""
 
     @attrs.define
     class Spec:
@@ -188,18 +188,18 @@ def test_problems_are_limited_per_list():
         (int | list[int], None, []),
     ],
 )
-def test_value_of_a_hint(hint, value, expected):
+def test_value_has_exactly_the_hinted_type(hint, value, expected):
     """When a hint is a less common scalar or container, the attribute should have exactly that type."""
     found = read(holder(hint), {"it": value}).it
     assert (type(found), found) == (type(expected), expected)
 
 
-def test_timestamp_without_a_zone():
+def test_timestamp_without_a_time_zone_is_invalid():
     """When a timestamp has no time zone, it should be invalid, as in Go."""
     assert named(holder(datetime), {"it": "2030-01-02T00:00:00"}) == [("it", '"2030-01-02T00:00:00"')]
 
 
-def test_null_for_raw_json():
+def test_null_for_raw_json_gives_the_default():
     """When an attribute is undecoded JSON, null should give its default, and a list should keep a null item."""
     model = make("msgspec", it=(msgspec.Raw, msgspec.Raw(b"0")), all=(list[msgspec.Raw | None], REQUIRED))
     found = read(model, {"it": None, "all": [None, 1]})
@@ -223,7 +223,7 @@ def test_raw_json_does_not_keep_the_object():
         (tuple[int, list[IPv4Address]], "IPv4Address is neither a model"),
     ],
 )
-def test_hints_that_msgspec_rejects(hint, why):
+def test_hint_rejected_by_msgspec_names_the_attribute(hint, why):
     """When msgspec cannot apply a constraint or read a nested type, a TypeError should name the attribute."""
     with pytest.raises(TypeError, match=rf"Thing\.it cannot be read from JSON: .*{why}"):
         Reader(holder(hint), THINGS)
@@ -232,7 +232,7 @@ def test_hints_that_msgspec_rejects(hint, why):
 # ---------------------------------------------------------------------- type variables and aliases
 
 
-def test_type_variable_without_an_argument():
+def test_unbound_type_variable_uses_its_default_or_bound():
     """When a generic class gets no type argument, its variable's default, bound or constraints should apply."""
     with_default = pytest.importorskip("typing_extensions").TypeVar("D", default=int)
     for variable in (with_default, TypeVar("B", bound=int), TypeVar("C", int, bool)):
@@ -253,7 +253,7 @@ def test_type_arguments_are_passed_down():
     assert named(Outer[int], value) == [("nested.it[0]", '"a"')]
 
 
-def test_aliases_that_cannot_work():
+def test_unhashable_or_infinitely_expanding_alias_is_rejected():
     """When an alias hides an unhashable item, or never stops growing, a TypeError should say so."""
     with pytest.raises(TypeError, match="must be hashable"):
         Reader(holder(set[alias("Items", list[int])]), THINGS)
@@ -262,7 +262,7 @@ def test_aliases_that_cannot_work():
         Reader(holder(alias("Deep", list["Deep[list[T]]"], T)[int]), THINGS)  # noqa: F821
 
 
-def test_null_in_a_recursive_alias():
+def test_recursive_alias_keeps_null_only_if_it_allows_none():
     """When a recursive alias allows None, a map in it should keep a null value; otherwise the entry should be absent."""
     nullable = alias("Tree", typing.Optional[dict[str, "Tree"]])  # noqa: F821, UP045
     assert read(holder(nullable), {"it": {"a": None}}).it == {"a": None}
@@ -285,14 +285,14 @@ def test_tag_selects_the_class():
     assert named(holder(cat | dog), {"it": {"type": "cat"}}) == [("it.lives", "")]
 
 
-def test_classes_without_a_usable_tag():
+def test_ambiguous_tag_selects_the_first_matching_branch():
     """When tags overlap, or one branch is a map, the first branch that accepts the object should be used."""
     first, second = pet(Literal["a", "b"]), pet(Literal["b"])
     assert read(holder(first | second), {"it": {"type": "b"}}).it == first(type="b")
     assert read(holder(second | dict[str, str]), {"it": {"type": "c"}}).it == {"type": "c"}
 
 
-def test_single_class_with_an_optional_tag():
+def test_only_class_of_a_union_keeps_its_default_tag():
     """When a union has only one class, its Literal attribute should keep its default."""
     cat = make("attrs", type=(Literal["cat"], "cat"))
     assert read(holder(cat | int), {"it": {}}).it == cat()
@@ -327,7 +327,7 @@ def test_single_class_with_an_optional_tag():
         (IPv4Address | None, lambda it: it and IPv4Address(it), None, None),
     ],
 )
-def test_input_of_a_converter(hint, converter, value, expected):
+def test_unannotated_converter_gets_the_form_it_accepts(hint, converter, value, expected):
     """When a converter has no type hints, it should get whichever of the typed value and the JSON value it can use."""
     assert read(converted(hint, converter), {"it": value}).it == expected
 
@@ -342,14 +342,14 @@ def test_input_of_a_converter(hint, converter, value, expected):
         (IPv4Address, IPv4Address, "a"),
     ],
 )
-def test_converter_that_repairs_nothing(hint, converter, value):
+def test_converter_does_not_hide_an_invalid_value(hint, converter, value):
     """When a converter only passes an invalid value on, or cannot be tried, the field should be invalid."""
     (problem,) = problems(converted(hint, converter), {"it": value})
     assert problem.path[0] == "it"
 
 
 @needs_converter_class
-def test_converter_with_more_arguments():
+def test_converter_with_extra_arguments_gets_validated_values():
     """When a converter also takes the instance or the field, it should get only values that fit the attribute's hint."""
     assert read(converted(int, attrs.Converter(lambda it, _: it + 1, takes_self=True)), {"it": 1}).it == 2
     (problem,) = problems(converted(int, attrs.Converter(lambda it, _: int(it), takes_field=True)), {"it": "5"})
@@ -365,7 +365,7 @@ def test_converter_is_not_tried_without_its_instance():
     assert calls == [2, 2]
 
 
-def test_converter_that_accepts_strings_and_bytes():
+def test_bytes_converter_gets_the_string_if_it_accepts_one():
     """When a converter to bytes also takes a string, it should get the string; for other attributes its hint applies."""
 
     def decode(data: str | bytes) -> bytes:
@@ -382,14 +382,14 @@ def test_converter_that_accepts_strings_and_bytes():
     assert read(converted(int, length), {"it": 5}).it == 5
 
 
-def test_attrs_type_argument():
+def test_attrs_type_argument_replaces_an_annotation():
     """When attrs is given `type=` instead of an annotation, that type should apply; without either, any value."""
     model = attrs.make_class("Spec", {"size": attr.ib(type=int), "free": attrs.field()})
     assert named(model, {"size": "1", "free": "1"}) == [("size", '"1"')]
 
 
-def test_dataclass_fields():
-    """When a dataclass has a computed field, a factory and a pydantic Field, each should be required only if it is."""
+def test_only_dataclass_fields_without_a_default_are_required():
+    """When a dataclass has computed, factory and pydantic fields, it should require only those without a default."""
     pydantic = pytest.importorskip("pydantic")
 
     @pydantic.dataclasses.dataclass(kw_only=True)
@@ -405,14 +405,14 @@ def test_dataclass_fields():
 # ---------------------------------------------------------------------- keys
 
 
-def test_null_under_one_of_two_spellings():
+def test_non_null_spelling_wins_over_a_null_one():
     """When an object has two spellings of a key and one is null, the value should be read."""
     model = make("attrs", node_name=(str, "default"))
     assert read(model, {"nodeName": None, "node_name": "a"}).node_name == "a"
     assert read(model, {"nodeName": None, "node_name": None}).node_name == "default"
 
 
-def test_two_attributes_that_accept_one_key():
+def test_ambiguous_key_does_not_break_later_reads():
     """When two attributes accept the same spelling, reading it should not break the reader for later objects."""
     reader = Reader(make("attrs", pod_ip=(str, ""), podip=(str, "")), THINGS)
     reader.read(thing({"podIP": "a"}))
@@ -438,8 +438,10 @@ class Generated:
         self.kind, self.sizes, self.parts = kind, sizes, parts
 
 
-def test_notations_of_generated_classes(monkeypatch):
-    """When a client's class describes its types as strings, they should be checked, and an unknown one be named."""
+def test_openapi_type_strings_are_enforced(monkeypatch):
+    """When a generated client class declares `openapi_types`, it should validate against them and name any unknown
+    type.
+    """
     value = {"kind": 1, "sizes": {"a": "1"}, "parts": [{"kind": "a", "Kind": 1, "sizes": []}]}
     assert [path for path, _ in named(Generated, value)] == ["kind", "sizes.a", "parts[0].sizes"]
     monkeypatch.setitem(sys.modules, "client", types.ModuleType("client"))
@@ -449,7 +451,7 @@ def test_notations_of_generated_classes(monkeypatch):
 
 
 @pytest.mark.parametrize("hint", [dict[str, int], list[int]])
-def test_a_constraint_that_does_not_fit_a_collection(hint):
+def test_numeric_constraint_on_a_collection_is_rejected(hint):
     """When a collection has a constraint for numbers, it should say where that belongs, without an internal type."""
     with pytest.raises(TypeError, match=r"does not apply to a (dict|list) .*`gt`.* move it to the type") as caught:
         Reader(holder(Annotated[hint, msgspec.Meta(gt=0)]), THINGS)
@@ -457,7 +459,7 @@ def test_a_constraint_that_does_not_fit_a_collection(hint):
 
 
 @each_library
-def test_metadata_only(library):
+def test_metadata_only_model_gets_the_real_kind(library):
     """When an informer has only metadata, a model should get the real kind, and may not require other fields."""
     model = make(library, kind=(str, REQUIRED), metadata=(Metadata, REQUIRED), spec=(dict | None, None))
     partial = KubeObject(b'{"kind":"PartialObjectMetadata","metadata":{}}', "a", "shop")
@@ -469,15 +471,15 @@ def test_metadata_only(library):
 # ---------------------------------------------------------------------- combinations of hints
 
 
-def test_class_that_only_resembles_a_generated_one():
+def test_dataclass_with_attribute_map_is_read_as_a_dataclass():
     """When a dataclass has an `attribute_map` of its own, it should still be read as a dataclass."""
     model = holder(int, "dataclass")
     model.attribute_map = {}
     assert read(model, {"it": 1}).it == 1
 
 
-def test_null_in_unions_and_keys():
-    """When None is nested in a union's branch or a map's key, it should count there, and a union without it be required."""
+def test_none_nested_in_a_union_or_key_type_is_supported():
+    """When None is nested in a union's branch or a map's key type, it should be accepted, and make that union optional."""
     maybe = alias("Maybe", pet(Literal["cat"]) | None)
     assert read(holder(maybe | pet(Literal["dog"])), {}).it is None
     assert problems(holder(maybe | pet(Literal["dog"])), {"it": {"type": "cow"}})[0].expected == "one of cat, dog"
@@ -485,12 +487,12 @@ def test_null_in_unions_and_keys():
     assert named(holder(int | str), {}) == [("it", "")]
 
 
-def test_new_type_of_a_class():
+def test_new_type_is_read_as_its_base_type():
     """When a NewType wraps a class or a leaf type, it should be read by that type's rules."""
     assert read(holder(typing.NewType("Timeout", timedelta)), {"it": "1m"}).it == timedelta(minutes=1)
 
 
-def test_self_in_a_generic_class():
+def test_self_in_a_generic_class_keeps_its_type_arguments():
     """When a generic class contains `Self`, the nested instance should have the same type arguments."""
 
     @attrs.frozen
@@ -512,19 +514,19 @@ class Twig:
     type: Literal["twig"]
 
 
-def test_tag_of_a_class_that_is_in_its_own_union():
+def test_recursive_union_is_selected_by_its_tag():
     """When a class is a branch of a union inside itself, that union should still be selected by the tag."""
     (problem,) = problems(Branch, {"type": "branch", "children": [{"type": "cow"}]})
     assert problem.expected == "one of branch, twig"
 
 
-def test_missing_field_with_a_converter():
+def test_missing_field_with_a_converter_is_reported():
     """When a converted attribute is absent, it should be missing, and be described by its type."""
     (problem,) = problems(converted(int, round), {})
     assert (problem.reason, problem.expected) == ("required and missing", "an integer")
 
 
-def test_an_unhashable_annotation():
+def test_unhashable_annotation_is_supported():
     """When the items of a list are annotated with a dict, which makes the hint unhashable, they should be read."""
     model = make("attrs", sizes=(list[Annotated[int, {"unit": "GiB"}]], REQUIRED))
     assert read(model, {"sizes": [1]}).sizes == [1]

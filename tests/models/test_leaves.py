@@ -65,7 +65,7 @@ def object_with(text: str) -> dict[str, object]:
 
 @each_library
 @each_leaf
-def test_read_at_every_position(library, cls, text, other):
+def test_leaf_type_is_parsed_at_every_position(library, cls, text, other):
     """When a leaf type is a field, a list item, a map key, a tuple item or a union branch, it should be parsed there."""
     spec = read(everywhere(library, cls), object_with(text))
     values = [spec.plain, spec.items[0], *spec.keys, spec.pair[1], spec.either]
@@ -74,7 +74,7 @@ def test_read_at_every_position(library, cls, text, other):
 
 @each_library
 @pytest.mark.parametrize("field", ["plain", "items", "keys", "pair", "either"])
-def test_invalid_at_every_position(library, field):
+def test_invalid_leaf_is_reported_at_every_position(library, field):
     """When a string is invalid for its leaf type, the problem should name that field and give the type's reason."""
     value = object_with("5%") | {field: object_with("five")[field]}
     (problem,) = problems(everywhere(library, Percent), value)
@@ -83,14 +83,14 @@ def test_invalid_at_every_position(library, field):
 
 
 @each_library
-def test_expected_words(library):
+def test_missing_leaf_is_described_by_its_declaration(library):
     """When a field of a leaf type is missing, the problem should describe the type in the words of its declaration."""
     (problem,) = problems(make(library, surge=(Percent, REQUIRED)), {})
     assert (problem.expected, problem.expected_types) == ("a percentage such as 25%", ("string",))
 
 
 @each_library
-def test_map_with_leaf_keys(library):
+def test_map_with_leaf_keys_accepts_null_and_reports_stored_keys(library):
     """When a map has leaf keys, null should be an empty map, and an invalid value's path should have the stored key."""
     model = make(library, keys=(dict[Duration, int], REQUIRED))
     assert read(model, {"keys": None}).keys == {}
@@ -100,7 +100,7 @@ def test_map_with_leaf_keys(library):
 @each_library
 @each_leaf
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_written_at_every_position(server, library, cls, text, other, call):
+async def test_leaf_type_is_written_at_every_position(server, library, cls, text, other, call):
     """When values of a leaf type are changed, they should be written as strings, and a map entry should keep its key."""
     new = cls.parse(other)
 
@@ -115,14 +115,14 @@ async def test_written_at_every_position(server, library, cls, text, other, call
     assert stored["keys"] == {text: 2, other: 3}
 
 
-async def test_string_keys_that_look_like_leaves(server):
+async def test_string_keys_are_not_normalized(server):
     """When a map has plain string keys, two strings that denote the same duration should remain two keys."""
     spec = make("attrs", keys=(dict[str, int], REQUIRED))
     stored = await written_back(server, spec, {"keys": {"10m": 1}}, lambda spec: spec.keys.update({"10m0s": 2}))
     assert stored == {"keys": {"10m": 1, "10m0s": 2}}
 
 
-async def test_patch_that_names_both_forms_of_a_key(server):
+async def test_patch_can_rename_a_key_to_its_canonical_form(server):
     """When the caller's own dict moves an entry to its canonical key, both keys should be sent as they are."""
     limits = make("pydantic", "Limits", size=(int, 0))
     spec = make("pydantic", windows=(dict[Duration, int], REQUIRED), limits=(limits | None, None))
@@ -150,7 +150,7 @@ class Window(NamedTuple):
     limits: dict[Quantity, int]
 
 
-def test_inside_a_named_tuple():
+def test_leaf_type_in_a_named_tuple_is_parsed():
     """When leaf types are nested in a NamedTuple, they should be parsed too."""
     model = make("attrs", window=(Window, REQUIRED))
     assert read(model, {"window": ["1m", {"1k": 1}]}).window == (timedelta(minutes=1), {1000: 1})

@@ -10,8 +10,8 @@ from tests.models.reading import REQUIRED, make
 from tests.models.writing import written_back
 
 
-async def test_nested_list_in_place_of_an_object(server):
-    """When an item is replaced by a list, the item should still be recognized at its new index, and only there."""
+async def test_item_swapped_with_a_list_keeps_undeclared_fields(server):
+    """When an item swaps places with a nested list, it should keep its undeclared fields."""
     item = make("attrs", size=(int, 0), zone=(str, ""))
     spec = make("attrs", items=(list[item | list[int]], REQUIRED))
     stored = {"items": [[1], {"size": 1, "zone": "a", "note": "kept"}]}
@@ -24,7 +24,7 @@ async def test_nested_list_in_place_of_an_object(server):
 
 
 @pytest.mark.parametrize("first", [[1], {"a": 1}])
-async def test_item_whose_converter_changes_a_value_type(server, first):
+async def test_item_with_a_converted_value_keeps_undeclared_fields(server, first):
     """When a converter turns a stored string into another JSON type, the item should keep its undeclared fields."""
 
     def convert(value: Any) -> Any:
@@ -41,7 +41,7 @@ async def test_item_whose_converter_changes_a_value_type(server, first):
     assert [(item["size"], item.get("note")) for item in found["items"]] == [(1, "kept"), (2, None)]
 
 
-async def test_changed_nested_list(server):
+async def test_item_of_a_nested_list_keeps_undeclared_fields(server):
     """When an item of a nested list changes, it should keep its undeclared fields."""
     cell = make("attrs", name=(str, ""), size=(int, 0))
     spec = make("attrs", rows=(list[list[cell]], REQUIRED))
@@ -50,12 +50,12 @@ async def test_changed_nested_list(server):
     assert found["rows"] == [[{"name": "a", "size": 2, "note": "kept"}]]
 
 
-def test_items_that_move_behind_one_that_stays():
+def test_swapped_items_are_paired_with_their_originals():
     """When the first item stays and the others swap places, each should be paired with its old self."""
     assert pair_items(["a", "c", "b"], ["a", "b", "c"]) == {0: 0, 1: 2, 2: 1}
 
 
-async def test_spelling_from_another_item(server):
+async def test_new_item_uses_the_key_spelling_of_other_items(server):
     """When a new item has an attribute whose key is guessed, it should be spelled as in the object's other items."""
 
     @attrs.define

@@ -19,7 +19,7 @@ def rules(library: str, **hints: type) -> type:
 @each_library
 @pytest.mark.parametrize("count", [100, 101])
 @pytest.mark.parametrize("step", [1, -1], ids=["in place", "reversed"])
-async def test_every_item_is_changed(server, library, count, step):
+async def test_changing_every_item_keeps_undeclared_fields(server, library, count, step):
     """When all items are changed, in place or reversed, each should keep its own undeclared field."""
     stored = [{"host": f"h{n}", "port": 80, "weight": 1, "note": n} for n in range(count)]
 
@@ -37,12 +37,12 @@ def grid(**more: object) -> list[dict[str, object]]:
     return [{"x": x, "y": y, "z": z, **more} for x, y, z in itertools.product(range(7), repeat=3)]
 
 
-def test_only_common_values_in_place():
+def test_items_without_rare_values_are_paired_by_index():
     """When no value is rare and the items stay in place, the index should still identify them."""
     assert list_items.pair_items(grid(weight=2), grid(weight=1)) == {n: n for n in range(343)}
 
 
-async def test_only_common_values_reversed(server, caplog):
+async def test_moved_items_without_rare_values_warn_of_lost_fields(server, caplog):
     """When no value is rare and the items move, no item should get another's field, and a warning should name the loss."""
     stored = [rule | {"note": n} for n, rule in enumerate(grid(weight=1))]
 
@@ -61,21 +61,21 @@ async def test_only_common_values_reversed(server, caplog):
     assert "spec.rules replaces an item that has note" in caplog.text
 
 
-def test_rare_value_that_misleads():
+def test_coincidental_value_does_not_pair_unrelated_items():
     """When a changed value equals that of an unrelated item, the moved item should not be paired with that item."""
     old = [rule | {"order": n} for n, rule in enumerate(grid())]
     new = [rule | {"order": (n + 100) % 343} for n, rule in enumerate(grid()[::-1])]
     assert all(m == 342 - n for n, m in list_items.pair_items(new, old).items())
 
 
-def test_common_values_all_flipped():
+def test_one_rare_value_and_the_index_identify_an_item():
     """When items stay in place and keep only one rare value, that value and the index should identify them."""
     old = [{"host": f"h{n}", "a": n % 2, "b": n % 2} for n in range(400)]
     new = [{"host": f"h{n}", "a": 1 - n % 2, "b": 1 - n % 2} for n in range(400)]
     assert list_items.pair_items(new, old) == {n: n for n in range(400)}
 
 
-def test_work_is_linear(monkeypatch):
+def test_pairing_takes_linear_time(monkeypatch):
     """When 3,000 changed items are reversed, each should be found with a constant number of comparisons."""
     scores = []
     score = list_items._Score

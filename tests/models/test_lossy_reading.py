@@ -32,7 +32,7 @@ def sorting_class(library: str, **more: Any) -> tuple[type, type]:
 @pytest.mark.parametrize("library", ["attrs", "pydantic"])
 @pytest.mark.parametrize("limits", [[1, None], [1, 2, None, None]], ids=["two", "four"])
 @pytest.mark.parametrize("shared", [{"port": 80}, {}], ids=["with a shared value", "otherwise empty"])
-async def test_sorted_items_that_differ_only_by_none(server, library, call, limits, shared):
+async def test_sorted_items_differing_only_by_none_keep_their_fields(server, library, call, limits, shared):
     """When a class reorders items that differ only in whether a field is set, each should keep its undeclared field."""
     spec, rule = sorting_class(library, **dict.fromkeys(shared, (int, REQUIRED)))
     stored = [shared | {"note": n} | ({"limit": limit} if limit else {}) for n, limit in enumerate(limits)]
@@ -42,7 +42,7 @@ async def test_sorted_items_that_differ_only_by_none(server, library, call, limi
 
 
 @each_call
-async def test_default_that_equals_another_items_value(server, call):
+async def test_defaulted_item_is_not_confused_with_an_explicit_one(server, call):
     """When an item's default equals the stored value of another item, neither should take the other's place."""
     rule = make("attrs", "Rule", limit=(int, 5))
     stored = [{"note": "default"}, {"limit": 5, "note": "set"}]
@@ -69,7 +69,7 @@ class Storage:
 
 
 @pytest.mark.parametrize("call", ["patch", "apply", "patch_status"])
-async def test_string_that_is_read_as_a_dict(server, call):
+async def test_string_read_as_a_dict_is_written_back_as_a_string(server, call):
     """When a converter makes a dict of a string, an unchanged value should be written back as that string."""
     a, b = {"name": "a", "options": "mode=ro", "size": 1}, {"name": "b", "options": "uid=1,gid=2", "size": 1}
     stored = {"root": a, "mounts": [a, b]}
@@ -90,8 +90,10 @@ async def test_string_that_is_read_as_a_dict(server, call):
     assert found[field] == {"root": a, "mounts": [a | {"size": 2}, b]}
 
 
-async def test_sorted_strings_that_are_read_as_dicts(server):
-    """When a converter sorts strings and makes dicts of them, removing one item should never keep it by its index."""
+async def test_removal_from_a_sorted_converted_list_removes_the_right_item(server):
+    """When a converter sorts strings and parses them into dicts, it should not restore a removed item from its stored
+    index.
+    """
 
     @attrs.define
     class Spec:

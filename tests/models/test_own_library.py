@@ -61,7 +61,7 @@ def differences(one: Any, other: Any, path: Path = ()) -> Iterator[Path]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("library", LIBRARIES)
-def test_read_and_written_back(library: str) -> None:
+def test_random_models_match_their_library_and_round_trip(library: str) -> None:
     """When an object is read, it should equal its library's instance, and a write should change just what was changed."""
     changes = 0
     for seed in range(EXAMPLES):

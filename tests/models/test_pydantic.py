@@ -67,38 +67,38 @@ seen = pydantic.AfterValidator(lambda value: f"seen {value}")
         (None, ..., {}, None),
     ],
 )
-def test_null_and_absent(hint, default, value, expected):
+def test_null_or_absent_field_gets_its_default(hint, default, value, expected):
     """When a field is null or absent, it should get its default, or None if it has none and allows None."""
     assert read(model(hint, default), value).it == expected
 
 
-def test_null_for_a_root_model():
+def test_null_root_model_list_is_empty():
     """When a required RootModel of a list is null, it should be empty, also inside a class of another library."""
     items = pydantic.RootModel[list[int]]
     assert read(make("attrs", it=(items, REQUIRED)), {"it": None}).it == items([])
 
 
 @pytest.mark.parametrize(("hint", "value"), [(int, None), (Cat, None), (pydantic.Json[int | None], None)])
-def test_null_for_a_required_field(hint, value):
+def test_null_required_field_is_reported_as_missing(hint, value):
     """When a required field is null, the problem should say that it is missing."""
     (problem,) = problems(model(hint), {"it": value})
     assert (problem.path_text, problem.value, problem.reason) == ("it", "null", "required and missing")
 
 
-def test_null_for_a_list_item():
+def test_null_list_item_is_reported_as_invalid():
     """When a list item is null, the problem should have pydantic's reason, because the item is not missing."""
     (problem,) = problems(model(list[int]), {"it": [None]})
     assert problem.reason == "Input should be a valid integer"
 
 
-def test_no_null_is_added_where_it_could_do_harm():
+def test_no_null_is_added_for_alias_choices_or_union_branches():
     """When a field has several aliases, or its class is one of a union, no null should be added in its place."""
     choices = pydantic.Field(validation_alias=pydantic.AliasChoices("old", "new"))
     assert read(model(int | None, choices), {"new": 1}).it == 1
     assert read(model(Dog | dict[str, str]), {"it": {"type": "dog"}}).it == {"type": "dog"}
 
 
-def test_alias_path_into_other_data():
+def test_alias_path_tolerates_null_siblings_and_parents():
     """When an AliasPath leads to a string, the values beside it should be left alone, and its parent may be absent."""
     field = pydantic.Field("default", validation_alias=pydantic.AliasPath("spec", "name"))
     assert read(model(str, field), {"spec": {"name": "a", "size": None}}).it == "a"
@@ -107,19 +107,19 @@ def test_alias_path_into_other_data():
     assert problems(model(str | None, required), {})[0].value == ""
 
 
-def test_key_that_msgspec_cannot_name():
+def test_alias_with_a_quote_is_read():
     """When an alias has a quote, the model should still be read, by the same rules."""
     quoted = model(int, pydantic.Field(4, alias='a"b'))
     assert (read(quoted, {'a"b': 1}).it, read(quoted, {'a"b': None}).it) == (1, 4)
 
 
-def test_alias_that_is_turned_off():
+def test_null_is_absent_when_validating_by_name_only():
     """When a class validates by name only, null under the attribute's name should count as absent."""
     by_name = model(int, pydantic.Field(4, alias="other"), validate_by_alias=False, validate_by_name=True)
     assert read(by_name, {"it": None}).it == 4
 
 
-def test_unknown_fields_in_one_of_two_classes():
+def test_unknown_field_is_dropped_only_where_forbidden():
     """When one class forbids an unknown key and another keeps it, only the first should lose it."""
     empty = pydantic.create_model("Empty", __config__={"extra": "forbid"})
     found = read(model(empty, extra="allow"), {"it": {"new": 1}, "new": 2})
@@ -141,13 +141,13 @@ def test_unknown_fields_in_one_of_two_classes():
         (int | bool, 1.0),
     ],
 )
-def test_no_coercion(hint, value):
+def test_values_are_not_coerced_by_default(hint, value):
     """When pydantic would coerce a value although the class does not ask for it, the field should be invalid."""
     assert {problem.path[0] for problem in problems(model(hint), {"it": value})} == {"it"}
 
 
-def test_coercion_of_what_a_validator_made():
-    """When a validator of the class replaces a value, pydantic may coerce the replacement."""
+def test_value_replaced_by_a_validator_is_coerced():
+    """When a model validator replaces a value, it should let pydantic coerce the replacement."""
 
     class Spec(pydantic.BaseModel):
         size: int
@@ -160,7 +160,7 @@ def test_coercion_of_what_a_validator_made():
     assert read(Spec, {"size": "5x"}).size == 5
 
 
-def test_recursive_alias():
+def test_recursive_alias_is_read():
     """When an alias is one of its own branches or items, it should be read without endless recursion."""
     alias = pytest.importorskip("typing_extensions").TypeAliasType
     globals()["Nested"] = alias("Nested", "int | list[Nested]")
@@ -181,13 +181,13 @@ def test_recursive_alias():
         (Annotated[Cat, pydantic.BeforeValidator(lambda name: {"type": name})], "cow", [("it", '"cow"')]),
     ],
 )
-def test_path_of_an_error(hint, value, expected):
+def test_error_path_exists_in_the_object(hint, value, expected):
     """When pydantic's location has branch names or steps that the object lacks, the path should be a real one."""
     assert named(model(hint), {"it": value}) == expected
 
 
 @pytest.mark.parametrize("error", [ValueError("no"), KeyError("bug")])
-def test_error_of_a_whole_class(error):
+def test_model_validator_error_quotes_only_nested_objects(error):
     """When a validator rejects a whole class, a nested object should be quoted, but not the root object."""
 
     class Spec(pydantic.BaseModel):
@@ -199,7 +199,7 @@ def test_error_of_a_whole_class(error):
     assert named(make("attrs", it=(Spec, REQUIRED)), {"it": {"a": 1}}) == [("it", '{"a": 1}')]
 
 
-def test_override_of_model_validate_json():
+def test_model_validate_json_override_is_used():
     """When a model overrides `model_validate_json`, the override should be used."""
 
     class Spec(pydantic.BaseModel):
@@ -212,7 +212,7 @@ def test_override_of_model_validate_json():
     assert read(Spec, {}).size == 7
 
 
-def test_timedelta_warnings(caplog):
+def test_timedelta_warns_unless_a_validator_parses_it(caplog):
     """When pydantic parses a timedelta, also in a list, there should be a warning, unless a validator converts it."""
     Reader(model(Annotated[timedelta, pydantic.BeforeValidator(Duration.parse)]), THINGS)
     assert caplog.text == ""
@@ -220,8 +220,8 @@ def test_timedelta_warnings(caplog):
     assert "Thing.it is a timedelta" in caplog.text
 
 
-def test_our_types_in_python_mode():
-    """When pydantic validates or dumps Python values, our types should stay what they are."""
+def test_python_mode_preserves_metadata_and_duration():
+    """When pydantic validates or dumps in Python mode, it should leave Metadata and Duration values unconverted."""
     metadata = Metadata(name="a")
     assert model(Metadata)(it=metadata).it is metadata
     assert model(Duration)(it="1m").model_dump() == {"it": timedelta(minutes=1)}
@@ -258,13 +258,13 @@ class Plain:
         ({"it": (Annotated[int, seen], 0), "wait": (timedelta | None, None)}, False),
     ],
 )
-def test_who_reads_a_dataclass(fields, by_pydantic):
+def test_dataclass_using_pydantic_features_needs_exact_keys(fields, by_pydantic):
     """When a pydantic dataclass relies on pydantic's features and not on ours, pydantic's exact keys should apply."""
     found = read(dataclass(name=(str, ""), **fields), {"NAME": "found"})
     assert found.name == ("" if by_pydantic else "found")
 
 
-def test_dataclass_with_a_validator_of_its_input():
+def test_before_validator_of_a_dataclass_gets_the_json():
     """When a pydantic dataclass has a model validator in mode "before", it should get the JSON object."""
 
     @pydantic.dataclasses.dataclass
@@ -279,7 +279,7 @@ def test_dataclass_with_a_validator_of_its_input():
     assert read(Spec, {"old": 1}).size == 1
 
 
-def test_generic_dataclass():
+def test_generic_dataclass_enforces_its_type_arguments():
     """When pydantic reads a generic dataclass, its type arguments should apply."""
     item = TypeVar("item")
 
@@ -291,23 +291,23 @@ def test_generic_dataclass():
 
 
 @pytest.mark.parametrize("setting", ["validate_by_name", "populate_by_name"])
-def test_null_under_the_name_of_an_aliased_field(setting):
+def test_null_under_the_name_of_an_aliased_field_is_absent(setting):
     """When a class accepts names beside aliases, null under the name should count as absent."""
     assert read(model(int, pydantic.Field(4, alias="other"), **{setting: True}), {"it": None}).it == 4
 
 
-def test_absent_nullable_field_of_a_pydantic_model():
+def test_absent_nullable_field_is_none():
     """When a required `X | None` field of a pydantic model is absent, it should be read as None."""
     assert read(make("pydantic", size=(int | None, REQUIRED)), {}).size is None
 
 
-def test_coercion_under_an_alias_path():
+def test_non_strict_alias_path_field_is_coerced():
     """When a pydantic field with an `AliasPath` asks for coercion, a number in a string should be accepted."""
     size = pydantic.Field(validation_alias=pydantic.AliasPath("disk", "size"), strict=False)
     assert read(pydantic.create_model("Spec", size=(int, size)), {"disk": {"size": "5"}}).size == 5
 
 
-def test_pydantic_dataclass_with_aliases_and_underscores():
+def test_aliased_snake_case_dataclass_is_read_by_pydantic():
     """When a nested dataclass names its keys with aliases, its `node_name` should not keep pydantic from reading it."""
 
     @pydantic.dataclasses.dataclass
@@ -327,19 +327,19 @@ typing_extensions = pytest.importorskip("typing_extensions")
 Loop = typing_extensions.TypeAliasType("Loop", "int | Loop")
 
 
-def test_a_union_with_one_choice():
+def test_single_choice_union_reports_the_full_path():
     """When a custom schema is a union with one choice, a problem inside it should have its whole path."""
     union = pydantic.GetPydanticSchema(lambda source, handler: core_schema.union_schema([handler(source)]))
     model = make("pydantic", part=(Annotated[make("pydantic", size=(int, 0)), union], REQUIRED))
     assert named(model, {"part": {"size": "many"}}) == [("part.size", '"many"')]
 
 
-def test_an_alias_that_is_its_own_branch():
+def test_alias_that_is_its_own_branch_is_read():
     """When a pydantic field has an alias that lists itself as a branch, the model should still be read."""
     assert read(make("pydantic", size=(Loop, REQUIRED)), {"size": 1}).size == 1
 
 
-def test_an_absent_field_below_a_forgiving_validator():
+def test_absent_field_below_a_wrap_validator_is_none():
     """When a validator hides errors, an absent field that accepts None should still be None, and cause no error."""
 
     def or_none(value, handler):
@@ -353,7 +353,7 @@ def test_an_absent_field_below_a_forgiving_validator():
     assert read(model, {"part": {}}).part == part(size=None)
 
 
-def test_optional_keys_of_a_typed_dict_in_pydantic():
+def test_optional_typed_dict_keys_stay_absent():
     """When a key of a TypedDict is not required, it should stay absent, and null should count as absent."""
 
     class Part(typing_extensions.TypedDict, total=False):
@@ -363,13 +363,13 @@ def test_optional_keys_of_a_typed_dict_in_pydantic():
     assert read(make("pydantic", part=(Part, REQUIRED)), {"part": {"size": None}}).part == {}
 
 
-def test_a_class_that_a_function_validates():
+def test_class_validated_by_a_function_has_no_fields():
     """When the custom schema of a class has a function in place of its fields, the class should have no attributes."""
     schema = core_schema.model_schema(make("pydantic"), core_schema.no_info_plain_validator_function(dict))
     assert [*pydantic_schemas.fields(schema, {})] == []
 
 
-def test_a_typo_in_a_class_with_an_after_validator(caplog):
+def test_after_validator_does_not_suppress_the_typo_warning(caplog):
     """When a validator runs only after the fields were read, it cannot rename keys, so a typo should get its warning."""
     spec = Annotated[make("pydantic", "Spec", refersh=(str, "")), pydantic.AfterValidator(lambda value: value)]
     read(make("pydantic", spec=(spec, REQUIRED)), {"spec": {"refresh": "1h"}})

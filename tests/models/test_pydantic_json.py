@@ -17,8 +17,10 @@ from tests.models.writing import reconciled, written_back, written_spec
 pydantic = pytest.importorskip("pydantic")
 
 
-async def test_dict_in_place_of_a_pydantic_instance(server):
-    """When a nested pydantic instance is replaced by an equal dict, the stored object should stay as it is."""
+async def test_equal_dict_in_place_of_an_instance_keeps_the_value(server):
+    """When a nested pydantic instance is replaced by an equal dict, it should keep that value and write the other
+    changes.
+    """
     disk = make("pydantic", size=(int, 0))
     spec = make("attrs", disk=(disk, REQUIRED), replicas=(int, 0))
 
@@ -28,7 +30,7 @@ async def test_dict_in_place_of_a_pydantic_instance(server):
     assert await written_back(server, spec, {"disk": {"size": 1}}, replace) == {"disk": {"size": 1}, "replicas": 2}
 
 
-async def test_pydantic_instance_in_an_any_field(server):
+async def test_unset_defaults_in_an_any_field_are_not_written(server):
     """When an `Any` field contains a pydantic instance, its unset defaults should not overwrite stored values."""
     inner = make("pydantic", size=(int, 0), zone=(str, "default"))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"it": {"zone": "a"}}})
@@ -36,7 +38,7 @@ async def test_pydantic_instance_in_an_any_field(server):
     assert server.objects(WEBSITES)[0]["spec"] == {"it": {"size": 2, "zone": "a"}}
 
 
-async def test_unset_none_in_a_new_part(server):
+async def test_new_nested_instance_omits_unset_none(server):
     """When a pydantic instance is a new part of the object, the patch should have its defaults but no unset None."""
     part = make("pydantic", size=(int, 3), zone=(str | None, None))
     site = make("attrs", spec=(dict[str, Any], REQUIRED))
@@ -44,7 +46,7 @@ async def test_unset_none_in_a_new_part(server):
     assert [json.loads(one.body)["spec"] for one in server.requests if one.method == "PATCH"] == [{"part": {"size": 3}}]
 
 
-async def test_secrets_that_a_serializer_joins(server):
+async def test_secrets_masked_by_a_serializer_are_rejected(server):
     """When a serializer joins a map of secrets into one masked string, the write should be rejected."""
     joined = pydantic.PlainSerializer(lambda secrets: ",".join(map(str, secrets.values())), when_used="json")
     spec = make("pydantic", keys=(Annotated[dict[str, pydantic.SecretStr], joined], REQUIRED))
@@ -54,7 +56,7 @@ async def test_secrets_that_a_serializer_joins(server):
 
 
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_secret_bytes_of_a_model(server, call):
+async def test_secret_bytes_of_a_model_are_written_unmasked(server, call):
     """When a model reads `SecretBytes`, a write should store the secrets' real values, changed or not."""
     spec = make("pydantic", key=(pydantic.SecretBytes, REQUIRED), old=(list[pydantic.SecretBytes], REQUIRED))
 
@@ -66,7 +68,7 @@ async def test_secret_bytes_of_a_model(server, call):
     assert found == {"key": "Yw==", "old": ["YQ==", "Yg=="]}
 
 
-async def test_secret_bytes_outside_a_model(server):
+async def test_secret_bytes_outside_a_model_need_a_serializer(server):
     """When a class that no informer reads has `SecretBytes`, only a serializer of its own should reveal the secret."""
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {}})
     with pytest.raises(TypeError, match="serializes a secret as asterisks"):
@@ -86,7 +88,7 @@ async def patched(server, spec: Any) -> Any:
     return server.objects(WEBSITES)[0]["spec"]
 
 
-async def test_a_foreign_class_with_a_serializer(server):
+async def test_arbitrary_class_is_written_by_its_serializer(server):
     """When a serializer turns a class that pydantic does not know into a dict, that dict should be written."""
 
     class Point:
@@ -99,20 +101,20 @@ async def test_a_foreign_class_with_a_serializer(server):
 
 
 @pytest.mark.parametrize("zone", [None, timezone(timedelta(hours=2))], ids=["naive", "with an offset"])
-async def test_time_zones_in_pydantic(server, caplog, zone):
+async def test_naive_timestamp_is_written_with_a_warning(server, caplog, zone):
     """When pydantic writes a timestamp, there should be a warning only if it has no time zone."""
     noon = datetime(2030, 1, 1, 12, tzinfo=zone)
     assert await patched(server, make("pydantic", at=(datetime, REQUIRED))(at=noon)) == {"at": noon.isoformat()}
     assert ["without a time zone" in text for text in warnings(caplog)] == ([] if zone else [True])
 
 
-async def test_base64_beside_binary_data(server):
+async def test_bytes_are_base64_encoded_exactly_once(server):
     """When a class has `Base64Bytes` and bytes that are not UTF-8, each should be encoded exactly once."""
     spec = make("pydantic", text=(pydantic.Base64Bytes, REQUIRED), binary=(bytes, REQUIRED))
     assert await patched(server, spec(text=b"YWJj", binary=b"\xff")) == {"text": "YWJj", "binary": "/w=="}
 
 
-async def test_a_dict_in_place_of_an_equal_instance(server):
+async def test_replacing_an_instance_with_its_dump_changes_nothing(server):
     """When a nested pydantic instance is replaced by a dict with the same values, the object should stay as it is."""
     part = make("pydantic", name=(str, ""), size=(int, 0))
     spec = make("attrs", part=(part, REQUIRED))

@@ -42,7 +42,7 @@ def read_all(model: type, *objects: Any) -> Reader:
 
 
 @each_kind
-def test_typo_in_an_optional_attribute(library, caplog):
+def test_typo_in_an_optional_attribute_warns_once(library, caplog):
     """When objects have `refresh` and the model has `refersh`, one warning should name both, and no value."""
     model = spec_class(library, refersh=(Duration, Duration(minutes=10)))
     read_all(model, {"size": 1}, {})
@@ -67,7 +67,7 @@ def test_typo_in_an_optional_attribute(library, caplog):
         ("pod_cdir", "podCIDR"),
     ],
 )
-def test_kinds_of_typos(library, attribute, key, caplog):
+def test_common_typos_are_detected(library, attribute, key, caplog):
     """When letters are swapped, missing, doubled or replaced in one word, the warning should name the object's key."""
     read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
     (text,) = warnings(caplog)
@@ -92,14 +92,14 @@ def test_kinds_of_typos(library, attribute, key, caplog):
         ("header_value", "leaderValve"),
     ],
 )
-def test_similar_siblings(library, attribute, key, caplog):
-    """When an object has only the sibling of a declared field, there should be no warning."""
+def test_related_field_names_are_not_typos(library, attribute, key, caplog):
+    """When an object has a related key, such as `maxReplicas` for `min_replicas`, it should not warn of a typo."""
     read_all(spec_class(library, **{attribute: (str, "")}), {key: "a"})
     assert warnings(caplog) == []
 
 
 @each_kind
-def test_declared_key_that_objects_have(library, caplog):
+def test_similar_key_is_not_a_typo_once_the_declared_key_is_seen(library, caplog):
     """When this or an earlier object has the declared key, a similar key should be taken for another field."""
     model = spec_class(library, header=(str, ""))
     read_all(model, {"header": "a", "leader": "b"}, {"leader": "b"})
@@ -109,15 +109,15 @@ def test_declared_key_that_objects_have(library, caplog):
 
 
 @pytest.mark.parametrize("library", ["attrs", "msgspec"])
-def test_declared_key_seen_by_the_fast_path(library, caplog):
+def test_key_seen_by_the_fast_path_suppresses_the_typo_warning(library, caplog):
     """When only the fast path has read the declared key, that should count as having seen it."""
     read_all(spec_class(library, header=(str, "")), {"header": "a"}, {"leader": "b"})
     assert warnings(caplog) == []
 
 
 @pytest.mark.parametrize("mode", ["before", "wrap"])
-def test_pydantic_validator_that_renames(mode, caplog):
-    """When a validator gets the JSON object and may rename its keys, only another case should cause a warning."""
+def test_renaming_validator_suppresses_typo_warnings(mode, caplog):
+    """When a model validator may rename keys, it should warn only about a key that differs in letter case."""
     pydantic = pytest.importorskip("pydantic")
 
     class Spec(pydantic.BaseModel):
@@ -140,7 +140,7 @@ def test_pydantic_validator_that_renames(mode, caplog):
 
 
 @each_kind
-async def test_typo_in_a_required_attribute(server, library, caplog):
+async def test_typo_in_a_required_attribute_offers_no_fix_command(server, library, caplog):
     """When the model requires `domian`, the log should say that objects have `domain`, and offer no patch."""
     for name in "ab":
         server.create(WEBSITES, {"metadata": {"name": name, "namespace": "shop"}, "spec": {"domain": "a.test"}})
@@ -164,16 +164,16 @@ async def test_typo_in_a_required_attribute(server, library, caplog):
         ("minimum", "maximum", False),
     ],
 )
-def test_key_beside_a_missing_field(library, attribute, key, is_named):
-    """When a required field is missing, the problem should name an undeclared key that is one slip away."""
+def test_missing_field_names_a_similar_key(library, attribute, key, is_named):
+    """When a required field is missing, it should name an undeclared key that differs by one typo."""
     (problem,) = problems(spec_class(library, **{attribute: (int, REQUIRED)}), {key: 1})
     assert problem.reason == "required and missing" + f"; the object has the similar key {key!r}" * is_named
     assert bool(problem.no_command) == is_named
 
 
 @each_kind
-def test_declared_key_beside_a_missing_field(library):
-    """When the similar key is declared too, or the field is null, the problem should be an ordinary one."""
+def test_similar_key_is_not_suggested_if_declared_or_for_null(library):
+    """When a similar key is declared too, or the required field is null, it should not suggest a typo."""
     both = spec_class(library, port=(int, REQUIRED), ports=(int, 0))
     assert [problem.reason for problem in problems(both, {"ports": 1})] == ["required and missing"]
     (null,) = problems(spec_class(library, port=(int, REQUIRED)), {"port": None, "ports": 1})
@@ -181,7 +181,7 @@ def test_declared_key_beside_a_missing_field(library):
 
 
 @each_kind
-def test_typo_in_one_object(library):
+def test_typo_in_one_object_keeps_its_fix_command(library):
     """When other objects have the required key, the object with the typo should keep its fix command."""
     reader = read_all(spec_class(library, domain=(str, REQUIRED)), {"domain": "a", "other": 1})
     with pytest.raises(UnfitError) as caught:
@@ -190,7 +190,7 @@ def test_typo_in_one_object(library):
     assert (problem.reason, problem.no_command) == ("required and missing; the object has the similar key 'domian'", "")
 
 
-def test_typo_in_the_tag_of_a_union():
+def test_typo_in_a_union_tag_names_the_similar_key():
     """When the classes of a union misspell their tag, the problem should name the object's key."""
     cat, dog = (make("attrs", tpye=(Literal[tag], REQUIRED)) for tag in ("cat", "dog"))
     (problem,) = problems(make("attrs", pet=(cat | dog, REQUIRED)), {"pet": {"type": "cat"}})
@@ -203,7 +203,7 @@ def test_typo_in_the_tag_of_a_union():
 
 @derived_keys
 def test_hyphens_are_read(library, caplog):
-    """When an attribute names no key, a key with hyphens should be read and validated, but not a flag's dashes."""
+    """When an attribute has no explicit key, it should match `monitor-delay`, but not a flag such as `--verbose`."""
     model = make(library, monitor_delay=(int, 0), verbose=(bool, False))
     assert read(model, {"monitor-delay": 5, "--verbose": True}) == model(monitor_delay=5)
     assert named(model, {"monitor-delay": "5"}) == [("monitor-delay", '"5"')]
@@ -212,7 +212,7 @@ def test_hyphens_are_read(library, caplog):
 
 @derived_keys
 @pytest.mark.parametrize("key", ["monitorDelay", "monitor_delay", "MONITOR_DELAY"])
-async def test_hyphens_come_last(server, library, key):
+async def test_key_without_hyphens_takes_precedence(server, library, key):
     """When an object also has a spelling without hyphens, that one should be read and written, as it always was."""
     model = make(library, monitor_delay=(int, 0))
     reader = read_all(model, {"monitor-delay": 1})
@@ -259,7 +259,7 @@ async def test_hyphens_do_not_spread_from_another_resource(server, keys, written
     assert stored["spec"] == {written: "b"}
 
 
-async def test_new_item_beside_both_spellings(server):
+async def test_new_item_prefers_the_key_without_hyphens(server):
     """When the items of an object have a key with and without hyphens, a new item should get the one without."""
     probe = make("attrs", "Probe", pod_ip=(str, ""))
     spec = make("attrs", probes=(list[probe], REQUIRED))
@@ -269,7 +269,7 @@ async def test_new_item_beside_both_spellings(server):
 
 
 @derived_keys
-async def test_hyphens_that_no_model_reads(server, library):
+async def test_write_only_class_leaves_hyphenated_keys_alone(server, library):
     """When a class is only written, it should neither overwrite nor remove a stored key with hyphens."""
     settings = make(library, "Settings", log_level=(str, "info"), log_file=(str | None, None))
     theirs = {"log-level": "debug", "log-file": "a.log"}
@@ -277,7 +277,7 @@ async def test_hyphens_that_no_model_reads(server, library):
     assert stored["spec"] == theirs | {"logLevel": "info"}
 
 
-async def test_key_that_another_attribute_names(server):
+async def test_key_claimed_by_another_attribute_is_not_matched(server):
     """When another attribute names the key with hyphens, the attribute without a key should neither read nor write it."""
 
     @attrs.define
@@ -296,20 +296,20 @@ async def test_key_that_another_attribute_names(server):
 
 
 @pytest.mark.parametrize("library", ["msgspec", "pydantic", "TypedDict"])
-def test_hyphens_in_a_class_that_names_its_keys(library, caplog):
+def test_class_with_exact_keys_warns_of_a_hyphenated_key(library, caplog):
     """When a class reads only its own keys, a key with hyphens should stay unread and get one warning with the fix."""
     read_all(spec_class(library, monitor_delay=(int, 0)), *[{"monitor-delay": "not a number"}] * 3)
     (text,) = warnings(caplog)
     assert "but an object has 'monitor-delay', whose value is lost. To fix it, name that key" in text
 
 
-def test_typo_in_a_later_pydantic_attribute(caplog):
+def test_typo_in_a_later_pydantic_attribute_warns(caplog):
     """When the misspelled attribute of a pydantic model is not its first, there should still be a warning."""
     read(make("pydantic", "Later", size=(int, 0), refersh=(int, 0)), {"refresh": 1})
     assert "refersh" in caplog.text
 
 
-def test_a_key_that_only_the_fast_path_has_read():
+def test_fast_path_records_the_spelling_for_writes():
     """When a later object is the first to have an optional key, a write should know that spelling and not guess."""
     model = make("attrs", max_replicas=(int, 0))
     reader = Reader(model, THINGS)
@@ -318,7 +318,7 @@ def test_a_key_that_only_the_fast_path_has_read():
     assert reader.spellings(model, "max_replicas") == {"maxReplicas"}
 
 
-async def test_items_that_spell_a_key_differently(server):
+async def test_each_item_keeps_its_own_key_spelling(server):
     """When the items of a list spell one key in two ways, each should keep its own spelling."""
     item = make("attrs", name=(str, ""), pod_ip=(str, ""))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": "2"}]}
@@ -332,7 +332,7 @@ async def test_items_that_spell_a_key_differently(server):
 
 
 @pytest.mark.parametrize(("hint", "default"), [(tuple[str, ...], ("a",)), (dict[str, str], {"a": "b"})])
-async def test_null_in_the_object_that_spells_a_key(server, hint, default):
+async def test_child_inherits_the_spelling_despite_a_null_field(server, hint, default):
     """When the reconciled object has null for a list or map with a default, a child should still get its spelling."""
     data = make("attrs", max_replicas=(str, ""))
     spec = make("attrs", extras=(hint, default), data=(data, REQUIRED))

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*ReadOnly")  # pydantic says th
 
 
 @each_library
-def test_not_required_inside_other_wrappers(library):
+def test_wrapped_not_required_key_is_optional(library):
     """When NotRequired is wrapped in Annotated or ReadOnly, the key should be optional, and its value still checked."""
     model = make(library, spec=(Total, REQUIRED))
     assert read(model, {"spec": {"plain": "a"}}).spec == {"plain": "a"}
@@ -37,14 +37,14 @@ def test_not_required_inside_other_wrappers(library):
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
-def test_required_inside_other_wrappers(library):
+def test_wrapped_required_key_is_not_enforced(library):
     """When Required is wrapped in a class with total=False, an object without the key should be served, as in 0.3."""
     model = make(library, spec=(Partial, REQUIRED))
     assert read(model, {"spec": {"direct": "a"}}).spec == {"direct": "a"}
     assert named(model, {"spec": {"annotated": 5}}) == [("spec.direct", ""), ("spec.annotated", "5")]
 
 
-def test_required_inside_a_pydantic_model():
+def test_pydantic_enforces_a_wrapped_required_key():
     """When pydantic reads the TypedDict, it should enforce a wrapped Required too."""
     model = make("pydantic", spec=(Partial, REQUIRED))
     assert named(model, {"spec": {}}) == [("spec.direct", ""), ("spec.annotated", "")]

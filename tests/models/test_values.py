@@ -47,7 +47,7 @@ def test_duration_survives_a_round_trip(value: timedelta) -> None:
 
 
 def test_duration_arithmetic_returns_durations() -> None:
-    """When a duration is computed with, the result should be a Duration wherever it is a timedelta."""
+    """When arithmetic on a Duration yields a length of time, it should return a Duration."""
     one, plain = Duration.parse("1h"), timedelta(minutes=40)
     results = [one + plain, plain + one, one - plain, plain - one, one * 2, 0.5 * one, one / 4, one // 4, one % plain]
     results += [-one, +one, abs(-one), divmod(one, plain)[1], copy.deepcopy(one), pickle.loads(pickle.dumps(one))]
@@ -83,7 +83,7 @@ def test_quantity_is_parsed_exactly_and_formatted_canonically(text: str, value: 
 
 
 def test_quantity_arithmetic_keeps_type_and_notation() -> None:
-    """When a quantity is computed with, the result should be an exact Quantity in the same notation."""
+    """When a Quantity is used in arithmetic, it should return a Quantity in the same notation."""
     memory, cpu = Quantity("1Gi"), Quantity("100m")
     results = [memory + Quantity("512Mi"), memory - 1024, memory * 0.5, 3 * cpu, cpu / 3, -cpu, abs(-memory), 1 - cpu]
     results += [
@@ -130,7 +130,7 @@ def test_huge_quantity_is_never_expanded() -> None:
 
 @each_library
 def test_models_accept_the_same_values_as_checks(library: str) -> None:
-    """When `checks` accepts a value, a model should, and not otherwise."""
+    """When a model reads a duration or a quantity, it should accept exactly the values that `checks` accepts."""
     texts = [row["input"] for row in DURATIONS] + QUANTITIES["accepted"][::3] + QUANTITIES["refused"][::3]
     for hint, check in ((Duration, checks.duration("it")), (Quantity, checks.quantity("it"))):
         reader = Reader(make(library, it=(hint, REQUIRED)), THINGS)
@@ -162,7 +162,7 @@ def test_metadata_repr_hides_annotation_values() -> None:
 
 @pytest.mark.parametrize("millis", [100, 300, 700])
 def test_quantity_is_ordered_against_a_float_as_printed(millis: int) -> None:
-    """When a quantity is compared with a float, that should count as it is written, as it does in a sum."""
+    """When a Quantity is compared with a float, it should use the float's decimal representation."""
     quantity, number = Quantity(f"{millis}m"), millis / 1000
     assert number <= quantity <= number
     assert [quantity < number, quantity > number] == [False, False]

@@ -37,7 +37,7 @@ async def patched_without_a_model(server, spec: Any, stored: Any = None) -> Any:
 
 @each_library
 @each_call
-async def test_defaults_and_nulls_in_an_item(server, library, call):
+async def test_changed_item_keeps_nulls_and_gains_no_defaults(server, library, call):
     """When one field of an item changes, its explicit null should stay, and no default or None should be added."""
     item = make(library, a=(int | None, None), b=(int | None, None), c=(int, 3), d=(int | None, 4), size=(int, 0))
     spec = make(library, paused=(bool, False), items=(list[item], REQUIRED))
@@ -47,8 +47,8 @@ async def test_defaults_and_nulls_in_an_item(server, library, call):
 
 
 @each_library
-async def test_none_in_an_item(server, library):
-    """When an item's field is set to its default None, the stored item should lose the field, unless pydantic knows it is set."""
+async def test_none_clears_the_field_of_an_item(server, library):
+    """When a list item's field is set to None, it should be omitted, or written as null for a pydantic model."""
     item = make(library, name=(str, ""), size=(int | None, None))
     spec = make(library, items=(list[item], REQUIRED))
     stored = {"items": [{"name": "a", "size": 1}]}
@@ -57,14 +57,14 @@ async def test_none_in_an_item(server, library):
 
 
 @pytest.mark.parametrize(("library", "stored"), [("attrs", {"size": None}), ("pydantic", {})])
-async def test_none_in_an_item_that_no_model_reads(server, library, stored):
+async def test_write_only_item_sends_none_unless_it_is_unset(server, library, stored):
     """When no model reads an item's class, its None should be sent, unless pydantic knows that it is unset."""
     item = make(library, size=(int | None, None))
     assert await patched_without_a_model(server, {"items": [item()]}) == {"items": [stored]}
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
-async def test_default_in_a_status(server, library):
+async def test_default_is_added_to_the_status_but_not_the_spec(server, library):
     """When the object lacks a defaulted field, a patch should add it to the status, but not to the spec."""
     part = make(library, size=(int, 0), ready=(bool, False))
     model = make(library, spec=(part, REQUIRED), status=(part | None, None))
@@ -77,7 +77,7 @@ async def test_default_in_a_status(server, library):
     assert (found["spec"], found["status"]) == ({"size": 2}, {"size": 2, "ready": False})
 
 
-async def test_default_that_is_set_on_purpose(server):
+async def test_explicitly_assigned_default_is_written(server):
     """When a pydantic field that the object lacks is assigned its default, it should be written, but not a None."""
     inner = make("pydantic", size=(int, 3), zone=(str | None, None))
     spec = make("pydantic", inner=(inner, REQUIRED), other=(inner, REQUIRED))
@@ -93,7 +93,7 @@ async def test_default_that_is_set_on_purpose(server):
     assert found["spec"] == {"inner": {"size": 3}, "other": {}}
 
 
-async def test_unset_default_for_an_unknown_object(server):
+async def test_unset_defaults_do_not_overwrite_an_uncached_object(server):
     """When the patched object is in no cache, unset pydantic defaults should not overwrite what it may have."""
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "kept"}})
     data = make("pydantic", a=(str, "default"), b=(str, ""))
@@ -103,7 +103,7 @@ async def test_unset_default_for_an_unknown_object(server):
 
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass"])
-async def test_none_in_a_template(server, library):
+async def test_none_beside_nested_metadata_removes_the_field(server, library):
     """When a nested instance has its own `metadata`, a None beside it should remove the field like any other None."""
     spec = make(library, metadata=(dict | None, None), size=(int | None, None))
     found = await reconciled(server, with_spec(spec), {"size": 1}, written_spec(spec()))
@@ -145,7 +145,7 @@ class AliasMeta:
 
 
 @pytest.mark.parametrize("meta", [AttrsMeta, DataclassMeta, StructMeta, FieldMeta, AliasMeta])
-async def test_factories_in_new_metadata(server, meta):
+async def test_empty_metadata_defaults_remove_nothing(server, meta):
     """When new metadata is patched, an empty default should remove nothing, but a None in place of one should."""
 
     async def act(_, context):
@@ -156,7 +156,7 @@ async def test_factories_in_new_metadata(server, meta):
     assert (found["finalizers"], found.get("labels"), found["annotations"]) == (["a.test/f"], None, {"c": "d"})
 
 
-async def test_other_class_of_a_union(server):
+async def test_switching_union_class_writes_its_defaults(server):
     """When a field gets an instance of another class, a value that both classes have by default should be written."""
     git, bucket = (make("attrs", **{key: (str, REQUIRED)}, depth=(int, 1)) for key in ("url", "bucket"))
     spec = make("attrs", source=(git | bucket, REQUIRED))
@@ -165,7 +165,7 @@ async def test_other_class_of_a_union(server):
 
 
 @each_library
-async def test_value_where_the_object_has_none(server, library):
+async def test_new_value_for_an_absent_field_is_written(server, library):
     """When the object lacks a list or an object that the model defaults, a new value should simply be written."""
     inner = make(library, size=(int, 1))
     spec = make(library, sizes=(tuple[int, ...], (1,)), inner=(inner | None, None))
@@ -177,14 +177,14 @@ async def test_value_where_the_object_has_none(server, library):
     ("stored", "expected"),
     [("2030-01-02T03:04:05Z", "2031-01-01T00:00:00+00:00"), ("2030-01-02T03:04:05.000001Z", None)],
 )
-async def test_time_that_is_no_micro_time(server, stored, expected):
-    """When the stored time has no microseconds, or the new value is no time, nothing should be padded."""
+async def test_only_a_micro_time_is_padded(server, stored, expected):
+    """When the stored timestamp is not a MicroTime, or the new value is None, it should not add microseconds."""
     spec = make("attrs", at=(datetime | None, None))
     new = datetime(2031, 1, 1, tzinfo=UTC) if expected else None
     assert (await written_back(server, spec, {"at": stored}, setting(at=new))).get("at") == expected
 
 
-async def test_time_in_a_plain_dict(server):
+async def test_timestamp_in_a_plain_dict_is_sent_verbatim(server):
     """When a plain dict is patched beside an instance, its strings should be sent exactly as they are."""
     body = {"metadata": Metadata(labels={"a": "b"}), "spec": {"at": "2031-01-01T00:00:00Z"}}
     model = with_spec(dict, metadata=(Metadata, REQUIRED))
@@ -192,7 +192,7 @@ async def test_time_in_a_plain_dict(server):
     assert found["spec"] == body["spec"]
 
 
-async def test_key_that_is_stored_as_null(server):
+async def test_key_stored_as_null_keeps_its_spelling(server):
     """When an item has null under the usual key, a new value should go there, whatever other items call the field."""
     item = make("attrs", name=(str, ""), pod_ip=(str | None, None))
     stored = {"items": [{"name": "a", "podIP": "1"}, {"name": "b", "podIp": None}]}
@@ -223,7 +223,7 @@ Rule = make("attrs", "Rule", a=(Any, None), b=(Any, None), c=(Any, None))
         ([(True,), (1,)], [(1,), (True,)], [1, 0]),  # true is not 1
     ],
 )
-async def test_which_item_is_continued(server, old, new, notes):
+async def test_unkeyed_items_are_paired_by_similarity(server, old, new, notes):
     """When list items have no identifying key, each should keep the undeclared field of the old item that it resembles."""
     stored = [dict(zip("abc", values, strict=False), note=n) for n, values in enumerate(old)]
     items = [Rule(**dict(zip("abc", values, strict=False))) for values in new]
@@ -233,8 +233,10 @@ async def test_which_item_is_continued(server, old, new, notes):
     assert [item.get("note") for item in found["items"]] == notes
 
 
-async def test_lists_of_mixed_items(server):
-    """When a list has objects, lists and scalars, a nested list should continue the list at its index."""
+async def test_nested_list_is_paired_by_index(server):
+    """When a list mixes objects, lists and scalars, it should pair a nested list only with a stored list at the same
+    index.
+    """
     spec = make("attrs", items=(list[Rule | list[Rule] | int], REQUIRED))
     stored = {"items": [[{"a": 1, "note": 0}], {"a": 2, "note": 1}, [{"a": 3, "note": 2}], 5]}
     items = [[Rule(a=9)], [Rule(a=2)], Rule(a=3), 6]
@@ -248,7 +250,7 @@ def converting(hint: Any, converter: Any) -> type:
     )
 
 
-async def test_list_that_the_class_filters(server):
+async def test_filtered_list_keeps_undeclared_fields(server):
     """When a converter drops and adds items, the remaining ones should keep their undeclared fields."""
     spec = converting(list[Rule], lambda items: items if items[-1].a == 0 else [*items[2:], Rule(a=0)])
     stored = {"items": [{"a": n, "b": n, "note": n} for n in (1, 2, 3)]}
@@ -256,7 +258,7 @@ async def test_list_that_the_class_filters(server):
     assert found["items"] == [{"a": 3, "b": 9, "note": 3}, {"a": 0}]
 
 
-async def test_items_whose_values_are_all_reformatted(server):
+async def test_fully_reformatted_items_are_paired_by_order(server):
     """When the model reformats every value, including the name, the items should still be paired by their order."""
     item = make("attrs", name=(Duration, REQUIRED), size=(int, 0))
     stored = {"items": [{"name": "60s", "note": 0}, {"name": "120s", "note": 1}]}
@@ -265,14 +267,14 @@ async def test_items_whose_values_are_all_reformatted(server):
     assert found["items"] == [{"name": "60s", "note": 0, "size": 2}, {"name": "120s", "note": 1}]
 
 
-async def test_scalars_that_the_class_sorts(server):
+async def test_sorted_scalars_are_not_restored_by_index(server):
     """When a class sorts and reformats scalars, no value should be replaced by the stored value at its index."""
     spec = converting(list[Duration], sorted)
     found = await written_back(server, spec, {"items": ["120s", "60s"]}, lambda spec: spec.items.pop())
     assert found["items"] == ["1m0s"]
 
 
-async def test_fields_lost_with_a_replaced_item(server, caplog):
+async def test_replacing_an_item_warns_of_lost_fields(server, caplog):
     """When an item is replaced, the warning should name nested undeclared fields, but removing one should be silent."""
     inner = make("attrs", size=(int, 0))
     item = make("attrs", name=(str, ""), inner=(inner, inner()), other=(inner, inner()), free=(dict | None, None))
@@ -288,7 +290,7 @@ async def test_fields_lost_with_a_replaced_item(server, caplog):
     assert "spec.items replaces an item that has inner.note, which" in caplog.text
 
 
-async def test_spelling_from_the_reconciled_object(server):
+async def test_new_item_uses_the_spelling_of_the_reconciled_object(server):
     """When only an item of the reconciled object shows a key's spelling, a new item should get it, wherever that is."""
     item = make("attrs", pod_ip=(str, ""), label=(str, ""))
     spec = make("attrs", by_zone=(dict[str, list[item]], REQUIRED), defaults=(tuple[int, ...], (1,)))
@@ -311,8 +313,8 @@ async def test_pydantic_writes_to_the_alias_that_was_read(server, call):
     assert await written_back(server, Spec, {"a": {}, "old": 1}, setting(size=2), call) == {"a": {}, "old": 2}
 
 
-async def test_pydantic_aliases_for_writing(server):
-    """When a field has a serialization alias or an AliasPath, it should be written only where that makes sense."""
+async def test_serialization_alias_and_alias_path_set_the_written_key(server):
+    """When a field has a serialization alias or an AliasPath without a list index, it should be written there."""
 
     class Spec(pydantic.BaseModel):
         renamed: int = pydantic.Field(1, serialization_alias="other")
@@ -324,7 +326,7 @@ async def test_pydantic_aliases_for_writing(server):
     assert await patched_without_a_model(server, spec) == {"other": 2, "first": 5, "x": {"renamed": 3}}
 
 
-async def test_unset_fields_of_nested_pydantic_instances(server):
+async def test_unset_fields_of_nested_instances_are_not_written(server):
     """When instances are in a map, under `Any`, or have a factory, their unset defaults should not be written."""
 
     class Inner(pydantic.BaseModel):
@@ -363,7 +365,7 @@ def serialized(hint: Any, function: Any) -> Any:
         (tuple[str, pydantic.SecretStr], ("**********", "a"), ["**********", "a"], None),
     ],
 )
-async def test_formats_of_pydantic(server, caplog, hint, value, stored, warning):
+async def test_pydantic_format_is_kept_and_warns_if_go_cannot_parse_it(server, caplog, hint, value, stored, warning):
     """When pydantic formats a value, that should be stored, with a warning only if Go could not parse it."""
     spec = pydantic.create_model("Spec", it=(hint, ...), mask=(str, ...))(it=value, mask="**********")
     assert (await patched_without_a_model(server, spec))["it"] == stored
@@ -372,13 +374,13 @@ async def test_formats_of_pydantic(server, caplog, hint, value, stored, warning)
     ] * bool(warning)
 
 
-async def test_bytes_of_a_pydantic_model(server):
+async def test_bytes_of_a_pydantic_model_are_not_encoded_again(server):
     """When a model reads `bytes` as the stored string, a changed value should be written as that string."""
     spec = make("pydantic", data=(bytes, REQUIRED))
     assert await written_back(server, spec, {"data": "YQ=="}, setting(data=b"Yg==")) == {"data": "Yg=="}
 
 
-async def test_override_of_model_dump(server):
+async def test_model_dump_override_is_used(server):
     """When a model overrides `model_dump`, that should decide what is written, and its errors should be raised."""
 
     class Spec(pydantic.BaseModel):
@@ -397,21 +399,21 @@ async def test_override_of_model_dump(server):
 # ---------------------------------------------------------------------- values that are not instances
 
 
-async def test_format_of_unchanged_values_in_an_apply(server):
+async def test_apply_keeps_the_format_of_unchanged_values(server):
     """When an applied instance has unchanged scalars and lists, they should keep the format that the server has."""
     spec = make("attrs", wait=(Duration, REQUIRED), waits=(list[Duration], REQUIRED), size=(int, 0))
     stored = {"wait": "60s", "waits": ["60s"], "size": 1}
     assert await written_back(server, spec, stored, setting(size=2), "apply") == stored | {"size": 2}
 
 
-async def test_true_in_place_of_one(server):
+async def test_true_in_place_of_one_is_a_change(server):
     """When 1 is changed to True, that should count as a change, although Python calls them equal."""
     spec = make("attrs", it=(Any, None), size=(int, 0))
     found = await written_back(server, spec, {"it": 1}, setting(it=True, size=1))
     assert found["it"] is True
 
 
-async def test_item_that_is_replaced_by_a_dict(server, caplog):
+async def test_replacing_an_item_with_a_dict_does_not_warn(server, caplog):
     """When an item is replaced by a dict with another name, there should be no warning about its undeclared fields."""
     item = make("attrs", name=(str, ""))
     stored = {"items": [{"name": "a", "note": 1}, {"name": "b", "note": 2}]}
@@ -422,7 +424,7 @@ async def test_item_that_is_replaced_by_a_dict(server, caplog):
 
 
 @pytest.mark.parametrize("names", [("", "b"), (1, 2)])
-async def test_names_that_identify_nothing(server, names):
+async def test_empty_or_numeric_names_do_not_identify_items(server, names):
     """When a name is empty or a number, items should be recognized by their other values, even if the name changes."""
     item = make("attrs", name=(Any, None), size=(int, 0))
     stored = {"items": [{"name": name, "size": n, "note": n} for n, name in enumerate(names)]}
@@ -431,13 +433,13 @@ async def test_names_that_identify_nothing(server, names):
     assert [one.get("note") for one in found["items"]] == [0, 1]
 
 
-async def test_default_map_that_the_object_lacks(server):
+async def test_changed_default_map_is_written_in_full(server):
     """When a default map is changed and the object has no such map, all its entries should be written."""
     spec = attrs.make_class("Spec", {"limits": attrs.field(factory=lambda: {"a": 1})})
     assert await written_back(server, spec, {}, lambda spec: spec.limits.update(b=2)) == {"limits": {"a": 1, "b": 2}}
 
 
-async def test_none_in_place_of_a_default_factory(server):
+async def test_none_in_place_of_a_default_factory_removes_the_field(server):
     """When the caller passes None for an attribute whose default is a factory, the stored value should be removed."""
 
     @dataclasses.dataclass
@@ -450,7 +452,7 @@ async def test_none_in_place_of_a_default_factory(server):
     assert "spec" not in server.objects(WEBSITES)[0]
 
 
-async def test_default_that_is_not_none_in_a_whole_object(server):
+async def test_none_in_place_of_another_default_removes_the_field(server):
     """When the caller passes None for an attribute with another default, the stored value should be removed."""
     site = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(Any, "unset"))
     server.create(WEBSITES, {"metadata": {"name": "a", "namespace": "shop"}, "spec": {"size": 1}})
@@ -458,7 +460,7 @@ async def test_default_that_is_not_none_in_a_whole_object(server):
     assert "spec" not in server.objects(WEBSITES)[0]
 
 
-async def test_new_entry_with_none_in_a_map_of_an_item(server):
+async def test_default_none_entry_in_a_map_is_not_written(server):
     """When a list item's map has a default entry of None that the object lacks, the entry should not be written."""
 
     @attrs.define
@@ -472,7 +474,7 @@ async def test_new_entry_with_none_in_a_map_of_an_item(server):
     assert found["items"] == [{"size": 1, "limits": {"pods": 2}}]
 
 
-async def test_a_default_in_a_template(server):
+async def test_template_field_reset_to_its_default_is_written(server):
     """When a nested class has metadata, as a pod template does, a field that is set back to 0 should be written."""
     template = make("attrs", metadata=(dict[str, Any], REQUIRED), size=(int, 0))
     stored = {"template": {"metadata": {"name": "t"}, "size": 3}}

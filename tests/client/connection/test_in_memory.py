@@ -72,7 +72,9 @@ async def failure(kubeconfig: Any, **allowed: bool) -> str:
 
 
 @pytest.mark.parametrize("together", [False, True])
-async def test_a_client_certificate(server: FakeApiServer, authority: Authority, home: Path, together: bool) -> None:
+async def test_client_certificate_is_presented_without_a_file(
+    server: FakeApiServer, authority: Authority, home: Path, together: bool
+) -> None:
     """When the kubeconfig has a client certificate, it should be presented without any file or leaked descriptor."""
     issued = authority.issue("tenant")
     user = {"client-certificate-data": data(issued.cert), "client-key-data": data(issued.key)}
@@ -91,7 +93,7 @@ async def test_a_client_certificate(server: FakeApiServer, authority: Authority,
     assert [*home.iterdir()] == []
 
 
-async def test_another_authority(server: FakeApiServer, authority: Authority, home: Path) -> None:
+async def test_server_signed_by_another_ca_is_rejected(server: FakeApiServer, authority: Authority, home: Path) -> None:
     """When the server's certificate is not from the kubeconfig's CA, no request should reach the server."""
     other = Authority.create(home / "other")
     async with tls_front(server.url, authority.server_context(demand=False)) as front:
@@ -115,8 +117,10 @@ async def test_another_authority(server: FakeApiServer, authority: Authority, ho
         ({}, {"auth-provider": {"name": "gcp", "config": {"cmd-path": "true"}}}, "allow_exec"),
     ],
 )
-async def test_rejected_fields(cluster: dict[str, Any], user: dict[str, Any], argument: str) -> None:
-    """When a field reaches beyond the kubeconfig, only its own argument should allow it, whatever else is allowed."""
+async def test_unsafe_field_requires_its_own_allow_argument(
+    cluster: dict[str, Any], user: dict[str, Any], argument: str
+) -> None:
+    """When a field refers to a file, exec plugin or auth provider, it should require the matching `allow_*` argument."""
     others = dict.fromkeys({"allow_files", "allow_exec", "allow_auth_provider"} - {argument}, True)
     kubeconfig = content(cluster, token="s3cret", **user)
     assert f"pass {argument}=True" in await failure(kubeconfig, **others)
@@ -124,7 +128,7 @@ async def test_rejected_fields(cluster: dict[str, Any], user: dict[str, Any], ar
 
 
 @pytest.mark.real_time
-async def test_an_exec_plugin(server: FakeApiServer, home: Path) -> None:
+async def test_exec_plugin_runs_only_if_allowed(server: FakeApiServer, home: Path) -> None:
     """When the kubeconfig has an exec plugin, it should run only if that is allowed."""
     plugin = Plugin(home / "plugin", token="s3cret")
     kubeconfig, server.tokens = content({"server": server.url}, **plugin.user), {"s3cret"}
@@ -134,7 +138,7 @@ async def test_an_exec_plugin(server: FakeApiServer, home: Path) -> None:
         await request(api, "GET", "/api", timeout=60)
 
 
-async def test_an_allowed_file(server: FakeApiServer, home: Path) -> None:
+async def test_relative_path_resolves_against_the_working_directory(server: FakeApiServer, home: Path) -> None:
     """When files are allowed, a relative path should start at the working directory."""
     (home / "token").write_text("s3cret")
     server.tokens = {"s3cret"}
@@ -143,7 +147,9 @@ async def test_an_allowed_file(server: FakeApiServer, home: Path) -> None:
 
 
 @pytest.mark.real_time
-async def test_oidc(authority: Authority, home: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_oidc_tokens_are_renewed_in_memory(
+    authority: Authority, home: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """When OIDC is allowed, the tokens should be renewed in memory, also for a later client, with one warning."""
     issued, tls = authority.issue("issuer", names="DNS:localhost"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(issued.cert, issued.key)
@@ -161,7 +167,7 @@ async def test_oidc(authority: Authority, home: Path, caplog: pytest.LogCaptureF
 
 
 @pytest.mark.parametrize("user", [{}, {"token": "wrong"}])
-async def test_no_ambient_credentials(
+async def test_ambient_credentials_are_never_sent(
     server: FakeApiServer, home: Path, monkeypatch: pytest.MonkeyPatch, user: dict[str, str]
 ) -> None:
     """When the server responds with 401, it should never be sent a credential that this process has from elsewhere."""
@@ -209,7 +215,9 @@ JUNK = base64.b64encode(b"s3cret").decode()
     ],
     ids=lambda value: value if isinstance(value, str) and value.isascii() and len(value) < 30 else "",
 )
-async def test_bad_content(home: Path, monkeypatch: pytest.MonkeyPatch, kubeconfig: Any, message: str) -> None:
+async def test_invalid_content_is_rejected_without_a_fallback(
+    home: Path, monkeypatch: pytest.MonkeyPatch, kubeconfig: Any, message: str
+) -> None:
     """When the content is unusable, the error should say why, quote no secret, and use no other cluster instead."""
     write(home / ".kube/config")
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
