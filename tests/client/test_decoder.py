@@ -1,3 +1,5 @@
+"""Splitting a list response into items, and decoding each item."""
+
 from __future__ import annotations
 
 import json

@@ -1,4 +1,4 @@
-"""What a server sends beside what was asked for does not reach the cache."""
+"""Objects outside the requested namespace, selector or kind do not reach the cache, even if the server sends them."""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""How an exception from a `decode=` function becomes problems with field paths."""
+
 from __future__ import annotations
 
 import json

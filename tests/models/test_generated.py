@@ -1,4 +1,4 @@
-"""Generated classes, and generated objects for them: each value arrives, and a spoilt one is named."""
+"""Random classes and objects: every valid value is read, and a corrupted field is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leaf type is declared in one place, and then works at every position and in every library."""
+"""A leaf type (a scalar with its own parser, such as `Duration`) works at every position and in every library."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which cluster `informer.connect` takes, and what it says when it cannot. No test here sends a request."""
+"""How `informer.connect` selects a cluster and reports an invalid kubeconfig. No test here sends a request."""
 
 from __future__ import annotations
 

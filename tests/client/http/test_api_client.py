@@ -1,4 +1,4 @@
-"""Both clients: what goes over the wire and what comes back should not depend on which one a user brings."""
+"""Requests and responses are the same with kubernetes-asyncio and with `kubernetes.aio`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`informer.client.http.body`: an answer in parts, or in lines of any length."""
+"""`informer.client.http.body`: reading a response body in chunks, or in lines of any length."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A proxy that closes its TLS connection after each answer, and a reader that is slower than the network."""
+"""A proxy that closes its TLS connection after each response, and a reader that is slower than the network."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Credentials that ran out: a client from a kubeconfig gets fresh ones by itself, and never somebody else's."""
+"""Expired credentials are refreshed from the kubeconfig, and never replaced by those of another user."""
 
 from __future__ import annotations
 

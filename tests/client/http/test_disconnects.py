@@ -1,4 +1,4 @@
-"""However a connection ends, its reader knows within seconds."""
+"""A reader detects a closed or broken connection within seconds."""
 
 from __future__ import annotations
 

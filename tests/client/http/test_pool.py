@@ -1,4 +1,4 @@
-"""Watches leave connections for everything else."""
+"""Watches do not starve other requests of pooled connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One request for one object, with a token that runs out."""
+"""Requests for a single object: retries after a 401, and truncated responses."""
 
 from __future__ import annotations
 
