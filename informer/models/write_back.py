@@ -73,6 +73,7 @@ class WriteBack:
         guess: Returns the key to use for an attribute that names no key and that the stored object does not have.
         warn_of_lost: Is called with the path of a list and the undeclared fields that its replaced items had.
         uncertain: The fields that a failed write may have changed. They are sent even if they look unchanged.
+        is_callers_read: `stored` is known to be what the caller read, so the caller saw no field that it lacks.
         passed_on: Filled by `body` with the stored value of each unchanged field that `WriteMode.MERGE` sends.
     """
 
@@ -80,6 +81,7 @@ class WriteBack:
     guess: Callable[[EncodedInstance, str, Path], str]
     warn_of_lost: Callable[[Path, str], None]
     uncertain: Collection[Path] = ()
+    is_callers_read: bool = False
     passed_on: dict[Path, Any] = Factory(dict)
 
     def body(self, written: dict[str, Any], read: Any, stored: Any, mode: WriteMode) -> dict[str, Any]:
@@ -143,8 +145,24 @@ class WriteBack:
             field = _Position((*at.path, sent_key), value, read_value, stored_value)
             if is_unchanged and mode is WriteMode.MERGE and stored_value is not UNKNOWN:
                 self.passed_on[field.path] = stored_value
+            elif mode is WriteMode.MERGE and at.stored is None and self.is_callers_read:
+                field = self._compare_with_default(at, key, field)
             result[sent_key] = self._value(field, mode, compare=compare)
         return result
+
+    def _compare_with_default(self, part: _Position, key: str, field: _Position) -> _Position:
+        """In a part that the object lacks, count a field as passed on if it is None or the default that was read.
+
+        The result is the field, with its default as `read` if that is a nested instance, to be compared in turn.
+        """
+        if not isinstance(part.written, EncodedInstance):
+            return field
+        defaults = part.read if _has_class_of(part.written, part.read) else {}
+        is_unchanged = _is_unchanged(part.written, defaults, key) if key in defaults else field.written is None
+        if is_unchanged and not self._is_uncertain(field.path):
+            self.passed_on[field.path] = None
+        default = defaults.get(key)
+        return field._replace(read=default) if isinstance(default, EncodedInstance) else field
 
     def _is_uncertain(self, path: Path) -> bool:
         """Return whether a field is uncertain, contains an uncertain field, or is inside one."""
@@ -254,7 +272,11 @@ def _is_comparable(at: _Position) -> bool:
     if not isinstance(at.written, EncodedInstance):
         return True
     # If the caller has switched to another class of a union, the fields of the old class say nothing about the new one.
-    return isinstance(at.read, EncodedInstance) and isinstance(at.written.instance, type(at.read.instance))
+    return _has_class_of(at.written, at.read)
+
+
+def _has_class_of(written: EncodedInstance, read: Any) -> bool:
+    return isinstance(read, EncodedInstance) and isinstance(written.instance, type(read.instance))
 
 
 def _omitted_nulls_of_item(written: dict[str, Any], stored: Mapping[str, Any], *, has_counterpart: bool) -> set[str]:

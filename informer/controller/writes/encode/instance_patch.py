@@ -20,13 +20,20 @@ class InstancePatch(dict[str, Any]):
 
     Attributes:
         passed_on: For each field that is sent although the caller has not changed it, the stored value that was read.
+        has_instance_metadata: The metadata came along with an instance, and was not given as a dict.
     """
 
     def __init__(
-        self, fields: Mapping[str, Any], passed_on: Mapping[Path, Any], baseline: Baseline | None = None
+        self,
+        fields: Mapping[str, Any],
+        passed_on: Mapping[Path, Any],
+        baseline: Baseline | None = None,
+        *,
+        has_instance_metadata: bool,
     ) -> None:
         super().__init__(fields)
         self.passed_on = passed_on
+        self.has_instance_metadata = has_instance_metadata
         self._baseline = baseline
 
     def without_outdated(self, state: KubeObject) -> dict[str, Any]:

@@ -1,0 +1,138 @@
+"""Patches that are based on a read which another client's edit has outdated."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from attrs import Factory, define, evolve
+
+from informer import ApiError, Metadata
+from informer.controller import Condition
+from tests.controller.operating import WEBSITES
+from tests.models.writing import reconciled
+
+READY = Condition("Ready", True, "Published")
+
+
+@define
+class Counts:
+    size: int = 0
+    weight: int = 0
+    limit: int | None = None
+
+
+@define
+class Site:
+    metadata: Metadata
+    status: Counts = Factory(Counts)
+
+
+@define
+class NestedStatus:
+    counts: Counts = Factory(Counts)
+
+
+@define
+class NestedSite:
+    status: NestedStatus = Factory(NestedStatus)
+
+
+@define
+class OptionalSite:
+    status: Counts | None = None
+
+
+def edit_status(server, **status) -> None:
+    server.patch(WEBSITES, "a", {"status": status}, namespace="shop")
+
+
+async def test_status_copy_is_compared_with_the_last_get(server):
+    """When a copy of a fresh status restores the argument's value, it should write that and keep a later edit."""
+
+    async def act(_, context):
+        edit_status(server, size=5, weight=5)
+        fresh = await context.get(WEBSITES, "a", model=Site)
+        edit_status(server, weight=6)
+        await context.patch_status(evolve(fresh.status, size=1))
+
+    assert (await reconciled(server, Site, {}, act, {"size": 1}))["status"] == {"size": 1, "weight": 6}
+
+
+@pytest.mark.parametrize(("model", "edit"), [(Site, {"limit": 7, "weight": 7}), (OptionalSite, {"limit": 7})])
+async def test_first_status_keeps_another_clients_fields(server, model, edit):
+    """When another client sets a status just before the first status instance, it should keep those fields."""
+
+    async def act(site, context):
+        edit_status(server, size=7, **edit)
+        await context.patch_status(evolve(site.status or Counts(), size=2))
+
+    assert (await reconciled(server, model, {}, act))["status"] == {"size": 2, "weight": 0} | edit
+
+
+@pytest.mark.parametrize("stored", [None, {"phase": "New"}])
+async def test_new_part_of_a_status_keeps_another_clients_fields(server, stored):
+    """When a nested default instance is changed, it should keep the fields that another client has set in it."""
+
+    async def act(site, context):
+        edit_status(server, counts={"limit": 7, "weight": 7})
+        site.status.counts.size = 2
+        await context.patch_status(site.status)
+
+    found = await reconciled(server, NestedSite, {}, act, stored)
+    assert found["status"]["counts"] == {"size": 2, "weight": 7, "limit": 7}
+
+
+@pytest.mark.parametrize("delay", [0, 1])
+@pytest.mark.parametrize("conditions", [(), (READY,)])
+@pytest.mark.parametrize("status", [{"size": 8}, Counts(size=8)])
+async def test_status_patch_with_a_stale_version_conflicts(server, status, conditions, delay):
+    """When another client has outdated the resourceVersion in a status patch, it should fail with a conflict."""
+
+    async def act(site, context):
+        edit_status(server, size=7)
+        await asyncio.sleep(delay)
+        patch = {"metadata": {"resourceVersion": site.metadata.resource_version}, "status": status}
+        with pytest.raises(ApiError, match="409"):
+            await context.patch_object(WEBSITES, "a", patch, *conditions, subresource="status")
+
+    assert (await reconciled(server, Site, {}, act, {"size": 1}))["status"] == {"size": 7}
+
+
+async def test_own_writes_do_not_outdate_the_version_of_a_status_patch(server):
+    """When two status patches have the same resourceVersion and no one else writes, it should accept both."""
+
+    async def act(site, context):
+        metadata = {"resourceVersion": site.metadata.resource_version, "uid": site.metadata.uid}
+        for size in (2, 3):
+            patch = {"metadata": metadata, "status": {"size": size}}
+            await context.patch_object(WEBSITES, "a", patch, subresource="status")
+
+    assert (await reconciled(server, Site, {}, act))["status"] == {"size": 3}
+
+
+@pytest.mark.parametrize("form", ["dict", "instance"])
+@pytest.mark.parametrize("conditions", [(), (READY,)])
+async def test_copied_metadata_is_no_precondition_of_a_status_patch(server, form, conditions):
+    """When a status patch brings along the metadata of an outdated read, it should still be written."""
+
+    async def act(site, context):
+        edit_status(server, weight=7)
+        site.status.size = 2
+        patch = site if form == "instance" else {"metadata": context.object["metadata"], "status": {"size": 2}}
+        await context.patch_object(WEBSITES, "a", patch, *conditions, subresource="status")
+
+    status = (await reconciled(server, Site, {}, act, {"size": 1}))["status"]
+    assert (status["size"], status["weight"]) == (2, 7)
+
+
+@pytest.mark.parametrize(("part", "subresource"), [("spec", ""), ("status", "status")])
+async def test_patch_with_another_uid_conflicts(server, part, subresource):
+    """When a patch has the uid of another object, it should fail with a conflict and write nothing."""
+
+    async def act(_, context):
+        patch = {"metadata": {"uid": "other"}, part: {"size": 9}}
+        with pytest.raises(ApiError, match="409"):
+            await context.patch_object(WEBSITES, "a", patch, subresource=subresource)
+
+    assert (await reconciled(server, Site, {"size": 1}, act, {"size": 1}))[part] == {"size": 1}
