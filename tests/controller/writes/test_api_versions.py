@@ -1,4 +1,4 @@
-"""`managedFields` entries in other API versions, and giving fields back. tests/real has the same with a converting server."""
+"""Migrating, restoring and repairing `managedFields` across API versions. tests/real covers real conversion."""
 
 from __future__ import annotations
 
@@ -71,16 +71,18 @@ def is_apply(request):
 # ---------------------------------------------------------------------- take_fields_of across versions
 
 
-async def test_fields_with_the_same_names(server):
-    """When the fields of an older version have the same names now, one round should remove them."""
+async def test_same_named_fields_of_an_older_version_migrate_at_once(server):
+    """When fields taken from an older API version have the same names now, it should remove the obsolete ones after one
+    managedFields patch.
+    """
     create(server, {"size": 2, "old": 1}, entry("old", "v1beta1", "size", "old"))
     async with stepping(server) as step:
         assert (await step(applying("old")))["spec"] == {"size": 1}
     assert rewrites(server) == [["websites v1: old size"]]
 
 
-async def test_a_round_for_each_version(server, caplog):
-    """When fields have other names in older versions, each version should get a round with only its own fields."""
+async def test_renamed_fields_migrate_one_api_version_at_a_time(server, caplog):
+    """When taken fields have other names in older API versions, it should patch managedFields once per version."""
     create(server, {"size": 2}, entry("old", "v1alpha1", "count"), entry("old", "v1beta1", "number"))
     for version in ("v1alpha1", "v1beta1"):
         server.add_resource(evolve(POOLS, version=version))
@@ -91,8 +93,10 @@ async def test_a_round_for_each_version(server, caplog):
     assert (managers(server), warnings(caplog)) == (["websites v1: size"], [])
 
 
-async def test_a_field_that_survives_its_round(server, caplog):
-    """When the server keeps a field of an older version, it should go back to its manager, and not be taken again."""
+async def test_field_that_the_server_keeps_returns_to_its_manager(server, caplog):
+    """When the server keeps a field taken from an older API version, it should return the field to its manager, warn,
+    and not take it again.
+    """
     create(server, {"size": 2}, entry("old", "v1beta1", "defaulted", "removed"), entry("person", "v1", "note"))
     server.add_resource(evolve(POOLS, version="v1beta1"))
     create(server, {"defaulted": 1}, resource=evolve(POOLS, version="v1beta1"))
@@ -104,8 +108,10 @@ async def test_a_field_that_survives_its_round(server, caplog):
     assert "keeps fields that 'old' has set in example.test/v1beta1" in text
 
 
-async def test_our_own_entry_in_an_older_version(server):
-    """When our own fields have other names in the applied version, only fields of our entry's version should join them."""
+async def test_own_older_entry_takes_only_fields_of_its_version(server):
+    """When the operator's managedFields entry has renamed fields of an older API version, it should first take only
+    fields of that version.
+    """
     ours = entry("websites", "v1beta1", "count", operation="Apply")
     create(server, {"size": 2, "x": 1}, ours, entry("old", "v1beta1", "number"), entry("old", "v1", "x"))
     async with stepping(server) as step:
@@ -113,8 +119,10 @@ async def test_our_own_entry_in_an_older_version(server):
     assert rewrites(server)[0] == ["old v1: x", "websites v1beta1: count number"]
 
 
-async def test_what_is_never_taken(server):
-    """When a named manager wrote through a subresource, or is our own apply, there should be nothing to take."""
+async def test_subresource_and_own_apply_entries_are_not_taken(server):
+    """When take_fields_of matches only a subresource entry and the operator's own apply, it should not patch
+    managedFields.
+    """
     ours = entry("websites", "v1", "size", operation="Apply")
     create(server, {"size": 2, "replicas": 1}, ours, entry("old", "v1", "replicas") | {"subresource": "scale"})
     async with stepping(server) as step:
@@ -133,8 +141,8 @@ async def test_what_is_never_taken(server):
         (FORBIDDEN, False),
     ],
 )
-async def test_giving_back_fails_once(server, caplog, answer, is_given_back):
-    """When giving fields back fails, it should be retried after a conflict or a Retry-After, and otherwise be logged."""
+async def test_failed_ownership_rollback_is_retried_or_logged(server, caplog, answer, is_given_back):
+    """When restoring field ownership fails, it should retry after a conflict or a Retry-After, and otherwise warn."""
     create(server, {"size": 2, "old": 1}, entry("old", "v1", "size", "old"))
     rewrite = match(when=lambda one: b"managedFields" in one.body)
     server.faults.add(rewrite, faults.Pass())
@@ -149,7 +157,7 @@ async def test_giving_back_fails_once(server, caplog, answer, is_given_back):
         assert times[2] - times[1] >= 2
 
 
-async def test_an_apply_that_was_stored_after_all(server):
+async def test_stored_apply_with_a_lost_response_keeps_its_fields(server):
     """When an apply fails although the server has stored it, its fields should stay ours."""
     create(server, {"old": 1}, entry("old", "v1", "old"))
     server.faults.add(match(when=lambda one: is_apply(one) and b'"uid"' in one.body), faults.Cut(after_bytes=1))
@@ -159,8 +167,8 @@ async def test_an_apply_that_was_stored_after_all(server):
     assert (managers(server), len(rewrites(server))) == (["websites v1: size"], 1)
 
 
-async def test_a_transfer_that_was_never_stored(server):
-    """When the patch that takes the fields fails, there should be nothing to give back."""
+async def test_failed_ownership_transfer_is_not_rolled_back(server):
+    """When the patch that takes field ownership fails, it should send no patch to restore ownership."""
     create(server, {"size": 1, "old": 1}, entry("old", "v1", "old"), entry("websites", "v1", "size", operation="Apply"))
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), BROKEN)
     async with stepping(server) as step:
@@ -169,8 +177,10 @@ async def test_a_transfer_that_was_never_stored(server):
     assert len(rewrites(server)) == 1
 
 
-async def test_a_person_writes_before_fields_are_given_back(server):
-    """When a person changes fields after they were taken, those should stay with the person, even our own."""
+async def test_ownership_rollback_keeps_a_concurrent_edit(server):
+    """When a user edits fields before a rejected apply restores their ownership, it should leave the user as their
+    owner.
+    """
     ours = entry("websites", "v1", "size", "ours", operation="Apply")
     create(server, {"size": 1, "ours": 1, "a": 1, "b": 1}, entry("old", "v1", "a", "b"), ours)
 
@@ -193,8 +203,8 @@ def fails_to_convert(server, version="v1alpha1", status=500):
     server.faults.add(match(when=is_apply), faults.status_answer(status, "InternalError", text))
 
 
-async def test_removed_versions(server, caplog):
-    """When entries name versions that the CRD has lost, all of those should be repaired at once, and no others."""
+async def test_entries_of_removed_versions_are_repaired_together(server, caplog):
+    """When managedFields entries name versions removed from the CRD, it should repair all of them and no others."""
     server.add_resource(evolve(POOLS, version="v1beta1"))
     server.add_resource(Resource("example.test", "v1alpha2", "others", kind="Other"))
     old = [entry("old", "v1alpha1", "a"), entry("old", "v1alpha2", "b"), entry("old", "v1beta1", "c")]
@@ -207,8 +217,8 @@ async def test_removed_versions(server, caplog):
     assert "name example.test/v1alpha1, which the server no longer has" in text
 
 
-async def test_a_removed_version_that_discovery_still_lists(server):
-    """When discovery lags behind the error, the version that the error names should be repaired all the same."""
+async def test_removed_version_is_repaired_despite_stale_discovery(server):
+    """When discovery still lists the version that a conversion error names, it should repair that entry anyway."""
     server.add_resource(evolve(POOLS, version="v1alpha1"))
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
@@ -218,8 +228,8 @@ async def test_a_removed_version_that_discovery_still_lists(server):
 
 
 @pytest.mark.parametrize("situation", ["another version", "the applied version", "no object", "no 500"])
-async def test_a_conversion_error_with_another_cause(server, situation):
-    """When no entry of the object explains the error, it should be raised, and nothing be rewritten."""
+async def test_unexplained_conversion_error_is_raised(server, situation):
+    """When no managedFields entry explains a conversion error, it should raise the error and rewrite nothing."""
     if situation != "no object":
         create(server, {"a": 1, "b": 1}, entry("old", "v1alpha1", "a"), entry("old", "v1", "b"))
     version = {"another version": "v2", "the applied version": "v1"}.get(situation, "v1alpha1")
@@ -231,8 +241,10 @@ async def test_a_conversion_error_with_another_cause(server, situation):
 
 
 @pytest.mark.parametrize(("answer", "message"), [(FORBIDDEN, "allow `get` on pools"), (BROKEN, "broken$")])
-async def test_a_repair_that_cannot_read(server, answer, message):
-    """When the object cannot be read for the repair, the error should name the missing permission or the failure."""
+async def test_failed_read_for_a_repair_reports_its_cause(server, answer, message):
+    """When the object cannot be read to repair its managedFields, it should report the missing RBAC permission or the
+    server error.
+    """
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
     server.faults.add(match("get", POOLS), answer)
@@ -242,8 +254,8 @@ async def test_a_repair_that_cannot_read(server, answer, message):
 
 
 @pytest.mark.parametrize("answer", [CONFLICT, FORBIDDEN])
-async def test_a_repair_that_is_rejected(server, answer):
-    """When the repair meets a conflict, the apply should be tried again. Any other rejection should be raised."""
+async def test_rejected_repair_is_retried_only_after_a_conflict(server, answer):
+    """When the managedFields repair is rejected, it should retry the apply after a 409 and raise any other error."""
     create(server, {"a": 1}, entry("old", "v1alpha1", "a"))
     fails_to_convert(server)
     server.faults.add(match(when=lambda one: b"managedFields" in one.body), answer)

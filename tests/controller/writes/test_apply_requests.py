@@ -78,7 +78,7 @@ def recreate(server, **metadata):
         ("metadata only", "", "apply!", "apply!"),
     ],
 )
-async def test_life_of_an_owned_object(server, cache, again, changed, restarted):
+async def test_owned_apply_sends_the_expected_requests_per_cache_type(server, cache, again, changed, restarted):
     """When an owned object is applied again, changed, and applied after a restart, it should need only these requests."""
     async with stepping(server, CACHES[cache]) as step:
         sent = [await step.sends(applying(body)) for body in (config_map(), config_map(), CHANGED)]
@@ -96,8 +96,8 @@ async def test_life_of_an_owned_object(server, cache, again, changed, restarted)
         ("metadata only", "apply!", "peek", "peek"),
     ],
 )
-async def test_life_of_an_object_created_once(server, cache, in_the_same_reconcile, later, restarted):
-    """When get_or_create meets its object again, it should return all of it, from the cache or with a single read."""
+async def test_repeated_get_or_create_needs_at_most_one_read(server, cache, in_the_same_reconcile, later, restarted):
+    """When get_or_create is repeated, it should return the complete object from the cache or with a single read."""
 
     async def twice(context):
         await get_or_create(context)
@@ -110,7 +110,7 @@ async def test_life_of_an_object_created_once(server, cache, in_the_same_reconci
         assert ((await step(get_or_create))["data"], step.requests) == ({"a": "b"}, restarted)
 
 
-async def test_get_or_create_after_another_write(server):
+async def test_get_or_create_after_a_patch_only_reads(server):
     """When an earlier call has just patched an object that no cache has, get_or_create should read it and not try to create it."""
     server.create(CONFIG_MAPS, THEIRS)
 
@@ -122,8 +122,8 @@ async def test_get_or_create_after_another_write(server):
         assert await step.sends(act) == "patch, peek"
 
 
-async def test_fields_only(server):
-    """When an apply claims only fields, it should need neither a read nor a precondition."""
+async def test_unowned_apply_needs_no_read_or_precondition(server):
+    """When an apply has owned=False, it should need neither a read nor a resourceVersion precondition."""
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server, CACHES["no managed fields"]) as step:
         assert await step.sends(applying(CHANGED, owned=False)) == "apply"
@@ -133,7 +133,7 @@ async def test_fields_only(server):
     ("further_owner", "options", "expected"),
     [(False, {}, "apply!"), (True, {}, "peek, apply!"), (False, {"take_fields_of": ["nobody"]}, "peek, apply!")],
 )
-async def test_when_managed_fields_are_needed(server, site, further_owner, options, expected):
+async def test_stripped_managed_fields_are_read_only_if_needed(server, site, further_owner, options, expected):
     """When the cache strips managedFields, the apply should read them only if the controller reference is not enough."""
     other = server.create(WEBSITES, website("b"))
     references = [reference(site, controller=True), *([reference(other)] if further_owner else [])]
@@ -142,28 +142,28 @@ async def test_when_managed_fields_are_needed(server, site, further_owner, optio
         assert await step.sends(applying(CHANGED, **options)) == expected
 
 
-async def test_a_uid_in_the_body(server):
+async def test_uid_in_the_body_forces_a_live_ownership_check(server):
     """When the body has a uid, which replaces ours in the request, ownership should be checked on the live object."""
     async with stepping(server, owning()) as step:
         uid = (await step(applying())).uid
         assert await step.sends(applying(CHANGED | {"metadata": {"name": "c", "uid": uid}})) == "peek, apply!"
 
 
-async def test_releasing_fields_of_a_missing_object(server):
+async def test_releasing_shared_fields_does_not_create_the_object(server):
     """When shared fields are given up and the object does not exist, it should not be created."""
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "peek 404"
     assert server.objects(CONFIG_MAPS) == []
 
 
-async def test_releasing_fields_of_a_cached_object(server):
+async def test_releasing_shared_fields_of_a_cached_object_needs_no_read(server):
     """When shared fields are given up in a cached object, it should need no read."""
     async with stepping(server, owning()) as step:
         await step(applying(shared=True))
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True)) == "apply"
 
 
-async def test_an_earlier_read_decides_no_rejection(server):
+async def test_adopt_false_creates_an_object_deleted_since_it_was_read(server):
     """When a foreign object was deleted since an earlier call read it, adopt=False should create it and not reject it."""
     server.create(CONFIG_MAPS, THEIRS)
 
@@ -177,7 +177,7 @@ async def test_an_earlier_read_decides_no_rejection(server):
     assert owners(stored(server)) == ["a"]
 
 
-async def test_two_applies_without_a_cache(server):
+async def test_second_uncached_apply_builds_on_the_first_response(server):
     """When a reconcile applies an uncached object twice, the second apply should build on the first response."""
 
     async def act(context):
@@ -188,7 +188,7 @@ async def test_two_applies_without_a_cache(server):
         assert await step.sends(act) == "apply!, apply!"
 
 
-async def test_two_informers(server):
+async def test_apply_prefers_a_full_informer_to_a_metadata_informer(server):
     """When one informer has only metadata and another has everything, the apply should use the complete object."""
     body = config_map() | {"data": {"a": "b" * 100}}
     async with stepping(server, owning()) as step:
@@ -204,7 +204,7 @@ async def test_two_informers(server):
 
 
 @pytest.mark.parametrize("stale", [0, 1])
-async def test_one_of_two_informers_lags(server, stale):
+async def test_apply_is_compared_with_the_newer_of_two_caches(server, stale):
     """When two informers have different versions, the apply should be compared with the newer one."""
     selectors = ["", "!absent"]
 
@@ -223,8 +223,8 @@ async def test_one_of_two_informers_lags(server, stale):
 # ---------------------------------------------------------------------- proving a no-op
 
 
-async def test_a_normalized_value(server):
-    """When the server stores a value in another form, the apply should be skipped through any number of other changes."""
+async def test_apply_of_a_normalized_value_stays_a_noop(server):
+    """When the server normalizes an applied value, it should skip the repeated apply even after unrelated changes."""
     body = config_map() | {"data": {"a": "b", "dropped": None}}
     async with stepping(server, owning()) as step:
         await step(applying(body))
@@ -233,8 +233,8 @@ async def test_a_normalized_value(server):
             assert await step.sends(applying(body)) == ""
 
 
-async def test_a_skipped_apply_of_another_body(server):
-    """When a second body proves to be a no-op, its record should not let a change back to the first body be skipped."""
+async def test_earlier_body_is_sent_again_after_a_skipped_apply(server):
+    """When a second body was skipped as a no-op, it should still send an apply that returns to the first body."""
     async with stepping(server, owning()) as step:
         await step(applying(owned=False))
         async with stepping(server) as other_shard:
@@ -243,7 +243,7 @@ async def test_a_skipped_apply_of_another_body(server):
         assert await step.sends(applying(owned=False)) == "apply"
 
 
-async def test_a_noop_is_remembered(server):
+async def test_proven_noop_needs_no_second_read(server):
     """When a read has proved a no-op, the next reconcile should need no read while the object stays unchanged."""
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
@@ -264,8 +264,8 @@ async def test_a_skipped_apply_has_a_kind(server):
 
 
 @pytest.mark.parametrize(("answer", "expected"), [(FORBIDDEN, "list 403, apply!"), (BROKEN, "list 500")])
-async def test_the_read_that_proves_a_noop_fails(server, answer, expected):
-    """When that read is forbidden, the apply should be sent instead. Any other failure should be raised."""
+async def test_failed_noop_check_falls_back_to_apply_only_on_403(server, answer, expected):
+    """When the read that checks for a no-op fails, it should send the apply after a 403 and raise any other error."""
     async with stepping(server, CACHES["metadata only"]) as step:
         await step(applying())
         touch(server)
@@ -275,7 +275,7 @@ async def test_the_read_that_proves_a_noop_fails(server, answer, expected):
     assert step.requests == expected
 
 
-async def test_an_informer_that_decodes(server):
+async def test_repeated_apply_becomes_a_read_with_a_decoding_informer(server):
     """When an informer watches the object but keeps only a decoded value, a repeated apply should be replaced by a read."""
 
     def setup(manager, _):
@@ -285,7 +285,7 @@ async def test_an_informer_that_decodes(server):
         assert [await step.sends(applying()) for _ in range(2)] == ["apply!", "list"]
 
 
-async def test_a_server_without_managed_fields(server):
+async def test_apply_is_resent_if_responses_lack_managed_fields(server):
     """When responses have no managedFields, a read could prove nothing, so the repeated apply should be sent at once."""
     created = server.create(CONFIG_MAPS, THEIRS)
     created["metadata"].pop("managedFields", None)
@@ -299,16 +299,16 @@ async def test_a_server_without_managed_fields(server):
 # ---------------------------------------------------------------------- conflicts and rejections
 
 
-async def test_a_busy_object(server):
-    """When the object changes before five attempts, the apply should drop its precondition and read the owner instead."""
+async def test_apply_drops_its_precondition_after_five_conflicts(server):
+    """When five attempts in a row conflict, it should read the owner and then apply without a precondition."""
     async with stepping(server, owning()) as step:
         await step(applying())
         before_writes(server, lambda: touch(server), times=None, name="c")
         assert await step.sends(applying(CHANGED)) == "apply! 409, peek, " * 5 + "list, apply"
 
 
-async def test_a_busy_object_that_is_then_deleted(server):
-    """When a busy object is finally deleted, the apply that recreates it should again be create-only."""
+async def test_apply_is_create_only_after_a_contended_object_is_deleted(server):
+    """When an object is deleted after five conflicts, it should be recreated with a create-only apply."""
     actions = [lambda: touch(server)] * 5 + [lambda: server.delete(CONFIG_MAPS, "c", namespace="shop")]
     async with stepping(server, owning()) as step:
         await step(applying())
@@ -317,8 +317,8 @@ async def test_a_busy_object_that_is_then_deleted(server):
         assert (await step.sends(applying(CHANGED))).endswith("apply 409, peek 404, apply!")
 
 
-async def test_a_busy_object_in_a_finalizer(server):
-    """When a finalizer applies a busy object, it should keep its precondition, so that the object keeps its owner."""
+async def test_contended_apply_in_a_finalizer_keeps_the_owner(server):
+    """When a finalizer's apply conflicts repeatedly, it should still preserve the object's owner reference."""
 
     async def finalize(_, context):
         before_writes(server, lambda: touch(server), times=7, name="c")
@@ -333,8 +333,10 @@ async def test_a_busy_object_in_a_finalizer(server):
 
 
 @pytest.mark.parametrize("exists", [True, False])
-async def test_a_conflict_with_another_cause(server, exists):
-    """When a 409 is not caused by a stale base, as with a ResourceQuota update, it should be raised after one read."""
+async def test_unrelated_conflict_is_raised_after_one_read(server, exists):
+    """When a 409 is not caused by a stale resourceVersion, as with a ResourceQuota update, it should be raised after
+    one read.
+    """
     async with stepping(server, owning()) as step:
         if exists:
             await step(applying())
@@ -344,14 +346,14 @@ async def test_a_conflict_with_another_cause(server, exists):
     assert step.requests == ("apply! 409, peek" if exists else "apply! 409, peek 404")
 
 
-async def test_a_conflict_with_retry_after(server):
+async def test_conflict_with_retry_after_is_retried_without_a_read(server):
     """When a 409 has a Retry-After, the apply should wait instead of reading the object."""
     server.faults.add(match(name="c"), faults.status_answer(409, "Conflict", "later", retry_after=1))
     async with stepping(server) as step:
         assert await step.sends(applying()) == "apply! 409, apply!"
 
 
-async def test_recreated_during_a_retry_after(server):
+async def test_object_recreated_during_a_retry_after_is_a_conflict(server):
     """When an identical object replaces ours while the apply waits, it should be a conflict and not a no-op."""
 
     async def replace_by_an_identical_one(exchange, proceed):
@@ -367,8 +369,8 @@ async def test_recreated_during_a_retry_after(server):
             await step(applying(CHANGED))
 
 
-async def test_a_dead_owner_is_no_conflict_to_retry(server):
-    """When the owner check fails with 409, the apply should not read the object as if the server had sent that."""
+async def test_apply_for_a_deleted_owner_is_not_retried(server):
+    """When the owner check finds that the owner was deleted, it should raise without any further request."""
     async with stepping(server) as step:
 
         async def act(context):
@@ -395,7 +397,7 @@ def invalid(field, message="Invalid value"):
         (True, {}, faults.status_answer(403, "Forbidden", "invalid", causes=[{"field": "data.x"}]), "apply! 403"),
     ],
 )
-async def test_when_a_rejection_is_examined(server, exists, options, answer, expected):
+async def test_rejected_apply_reads_only_if_other_fields_may_be_the_cause(server, exists, options, answer, expected):
     """When a body is rejected, the object should be read only if its other fields could be the cause."""
     async with stepping(server, owning()) as step:
         if exists:
@@ -418,7 +420,7 @@ async def test_when_a_rejection_is_examined(server, exists, options, answer, exp
         ("status.phase", "Invalid value", False),
     ],
 )
-async def test_whose_field_is_rejected(server, field, message, is_theirs):
+async def test_rejection_names_the_manager_of_the_clashing_field(server, field, message, is_theirs):
     """When a rejected field clashes with one that the body lacks, the error should name only the manager of that field."""
     theirs = {"spec": {"env": [{"name": "A", "value": "1"}], "extra": {"size": 1}}}
     server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "shop"}})
@@ -442,8 +444,8 @@ async def test_whose_field_is_rejected(server, field, message, is_theirs):
 # ---------------------------------------------------------------------- adoption
 
 
-async def test_taking_fields_is_no_adoption(server, caplog):
-    """When an apply takes fields in an object that it does not claim, it should not warn of an adoption."""
+async def test_taking_fields_logs_no_adoption_warning(server, caplog):
+    """When an apply has take_fields_of and owned=False, it should not warn of an adoption."""
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
         await step(applying(owned=False, take_fields_of=["test"]))
@@ -451,7 +453,7 @@ async def test_taking_fields_is_no_adoption(server, caplog):
 
 
 @pytest.mark.parametrize("options", [{}, {"take_fields_of": ["nobody"]}], ids=str)
-async def test_deleted_before_its_adoption(server, caplog, options):
+async def test_object_deleted_before_adoption_is_created_without_a_warning(server, caplog, options):
     """When a foreign object is deleted just before it would be adopted, creating it should not be called an adoption."""
     server.create(CONFIG_MAPS, THEIRS)
     before_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
@@ -460,7 +462,7 @@ async def test_deleted_before_its_adoption(server, caplog, options):
     assert (owners(stored(server)), warnings(caplog)) == (["a"], [])
 
 
-async def test_handed_over_before_its_adoption(server, site, caplog):
+async def test_object_handed_over_before_adoption_logs_no_warning(server, site, caplog):
     """When a person makes us the controller just before we would adopt the object, it should not warn."""
     server.create(CONFIG_MAPS, THEIRS)
     patch = {"metadata": {"ownerReferences": [reference(site, controller=True)]}}
@@ -470,8 +472,8 @@ async def test_handed_over_before_its_adoption(server, site, caplog):
     assert warnings(caplog) == []
 
 
-async def test_recreated_by_a_person(server):
-    """When a person has replaced our object, having written the old one should not make the new one ours."""
+async def test_adopt_false_rejects_an_object_that_a_user_recreated(server):
+    """When a user has deleted and recreated the operator's object, it should be rejected under adopt=False."""
     async with stepping(server, owning()) as step:
         await step(applying(adopt=False))
         recreate(server)
@@ -479,7 +481,7 @@ async def test_recreated_by_a_person(server):
             await step(applying(adopt=False))
 
 
-async def test_the_command_that_hands_an_object_over(server):
+async def test_handover_command_has_a_namespace_only_if_namespaced(server):
     """When adopt=False rejects an object, the suggested command should name a namespace only if the object has one."""
     server.add_resource(NODES)
     server.create(NODES, {"metadata": {"name": "n"}})
@@ -495,7 +497,7 @@ async def test_the_command_that_hands_an_object_over(server):
 @pytest.mark.parametrize(
     ("exists", "adopt", "force"), [(False, False, "false"), (False, None, "true"), (True, False, "true")]
 )
-async def test_when_an_apply_is_forced(server, exists, adopt, force):
+async def test_adopt_false_does_not_force_an_unseen_object(server, exists, adopt, force):
     """When adopt=False has not seen the object, the apply should not force, in case the object exists after all."""
     async with stepping(server, owning()) as step:
         if exists:
@@ -505,8 +507,10 @@ async def test_when_an_apply_is_forced(server, exists, adopt, force):
 
 
 @pytest.mark.parametrize("controller", ["reconciled", "other", "none"])
-async def test_the_marker_beside_given_owners(server, site, controller):
-    """When the body names its owners, it should get the marker unless the reconciled object is the controller."""
+async def test_marker_is_set_unless_the_reconciled_object_is_controller(server, site, controller):
+    """When the body has ownerReferences, it should get the applied-by annotation unless the reconciled object is the
+    controller.
+    """
     other = server.create(WEBSITES, website("b"))
     owner = reference(other if controller == "other" else site, controller=controller != "none")
     async with stepping(server) as step:
@@ -514,7 +518,7 @@ async def test_the_marker_beside_given_owners(server, site, controller):
     assert (MARKER in result.metadata.annotations) == (controller != "reconciled")
 
 
-async def test_an_object_of_a_controller_that_the_body_names(server):
+async def test_naming_the_controller_does_not_bypass_adopt_false(server):
     """When the body names the object's controller, adopt=False should accept the object only if we have applied it before."""
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[owner]))
@@ -532,7 +536,7 @@ async def test_an_object_of_a_controller_that_the_body_names(server):
 
 
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
-async def test_advice_in_a_fight_with_a_removed_field(server, caplog, options):
+async def test_fight_warning_suggests_shared_only_if_it_is_unused(server, caplog, options):
     """When our field keeps being removed, shared=True should be suggested only to an apply that does not use it."""
     server.create(CONFIG_MAPS, THEIRS | {"data": {"other": "x"}})
     after_writes(server, lambda: server.patch(CONFIG_MAPS, "c", {"data": {"a": None}}, namespace="shop"), name="c")
@@ -544,7 +548,7 @@ async def test_advice_in_a_fight_with_a_removed_field(server, caplog, options):
     assert ("pass shared=True" in text) == ("shared" not in options)
 
 
-async def test_repeating_an_apply_without_any_state(server, caplog):
+async def test_repeated_apply_of_an_unobserved_object_is_not_a_fight(server, caplog):
     """When an informer decodes the object and its read is forbidden, a repeated apply should not count as a fight."""
 
     def setup(manager, _):
@@ -557,7 +561,7 @@ async def test_repeating_an_apply_without_any_state(server, caplog):
     assert warnings(caplog) == []
 
 
-async def test_a_deletion_ends_the_backoff_only_once(server):
+async def test_fight_in_a_finalizer_backs_off(server):
     """When a finalizer's write keeps being undone, it should back off as a reconcile would."""
 
     async def finalize(_, context):
@@ -572,7 +576,7 @@ async def test_a_deletion_ends_the_backoff_only_once(server):
     assert 4 <= describe(server.requests).count("apply") <= 8
 
 
-async def test_an_edit_ends_the_backoff(server):
+async def test_spec_edit_ends_the_fight_backoff(server):
     """When a user edits the spec while the key is backing off from a fight, it should be reconciled at once."""
     after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), name="c")
     async with stepping(server) as step:
@@ -591,7 +595,7 @@ async def test_an_empty_apply_creates_its_object(server):
     assert len(server.objects(CONFIG_MAPS)) == 1
 
 
-async def test_the_shared_fields_of_a_singleton(server):
+async def test_shared_field_manager_includes_the_singleton_name(server):
     """When a singleton applies with shared=True, its field manager should consist of the operator's name and its own."""
 
     async def contribute(context):
@@ -602,7 +606,7 @@ async def test_the_shared_fields_of_a_singleton(server):
     assert [one["manager"] for one in stored(server)["metadata"]["managedFields"]] == ["websites/all"]
 
 
-async def test_a_misspelled_kind_of_the_owner(server, site):
+async def test_owner_reference_uses_the_kind_from_the_server(server, site):
     """When the controller's Resource has a wrong kind, the owner reference should have the kind that the server sent."""
 
     async def reconcile(_, context):
@@ -618,7 +622,7 @@ async def test_a_misspelled_kind_of_the_owner(server, site):
     assert stored(server)["metadata"]["ownerReferences"][0]["kind"] == site["kind"]
 
 
-async def test_a_list_after_a_restart(server):
+async def test_unchanged_keyed_list_is_not_applied_after_a_restart(server):
     """When an applied object has a keyed list, a restart should send nothing unless the items or their order differ."""
     server.add_resource(PODS)
 
@@ -634,7 +638,7 @@ async def test_a_list_after_a_restart(server):
 
 
 @pytest.mark.parametrize("other", [{"label_selector": "a=b"}, {"namespace": "other"}], ids=str)
-async def test_only_the_second_informer_has_it(server, other):
+async def test_noop_is_proven_by_the_informer_that_has_the_object(server, other):
     """When the first informer of a resource does not cover the object, the second should still prove a no-op."""
 
     def setup(manager, _):
@@ -645,7 +649,7 @@ async def test_only_the_second_informer_has_it(server, other):
         assert [await step.sends(applying()) for _ in range(2)] == ["apply!", ""]
 
 
-async def test_applying_the_reconciled_object_in_an_unknown_state(server):
+async def test_apply_reads_the_reconciled_object_after_an_unknown_outcome(server):
     """When a write to the reconciled object had an unknown outcome, an apply should read it, so as never to recreate it."""
     server.faults.add(match("patch", WEBSITES), BROKEN)
 
@@ -657,7 +661,7 @@ async def test_applying_the_reconciled_object_in_an_unknown_state(server):
         assert await step.sends(act) == "patch 500, peek, apply"
 
 
-async def test_blocking_that_is_already_set(server):
+async def test_existing_block_owner_deletion_survives_a_rejection_elsewhere(server):
     """When the server has rejected blockOwnerDeletion for one object, another object that has it should keep it."""
     server.create(CONFIG_MAPS, config_map("theirs", namespace="shop"))
     rejection = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion")
@@ -673,15 +677,15 @@ async def test_blocking_that_is_already_set(server):
         assert blocks(await step(applying(CHANGED)))
 
 
-async def test_releasing_fields_in_a_foreign_object(server):
-    """When shared fields are given up with adopt=False, it should not matter whose the object is."""
+async def test_adopt_false_allows_releasing_fields_of_a_foreign_object(server):
+    """When shared fields are released with adopt=False, it should send the apply whoever created the object."""
     server.create(CONFIG_MAPS, THEIRS)
     async with stepping(server) as step:
         assert await step.sends(applying({"metadata": {"name": "c"}}, shared=True, adopt=False)) == "peek, apply"
 
 
-async def test_applying_a_recreated_reconciled_object(server):
-    """When the reconciled object was recreated and the cache knows, an apply of it should leave the new one alone."""
+async def test_apply_to_a_recreated_reconciled_object_raises(server):
+    """When the cache shows that the reconciled object was recreated, it should reject an apply to that object."""
 
     async def act(context):
         server.delete(WEBSITES, "a", namespace="shop")
@@ -694,8 +698,8 @@ async def test_applying_a_recreated_reconciled_object(server):
             await step(act)
 
 
-async def test_an_object_that_was_restored_from_a_backup(server):
-    """When an object returns with our managedFields and a new uid, our apply to its predecessor should prove nothing."""
+async def test_object_restored_from_a_backup_is_applied_again(server):
+    """When an object is restored with the same managedFields and a new UID, it should send the apply again."""
 
     def act(context):
         # The server ignores `generation`, so only the record of an earlier apply can prove this one a no-op.
@@ -711,14 +715,14 @@ async def test_an_object_that_was_restored_from_a_backup(server):
         assert await step.sends(act) == "apply"
 
 
-async def test_giving_up_shared_fields_with_a_typed_body(server):
+async def test_shared_apply_of_only_kind_and_name_creates_nothing(server):
     """When a shared apply has only apiVersion, kind and a name, it should not create the object."""
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, body, shared=True))
     assert server.objects(CONFIG_MAPS) == []
 
 
-async def test_an_owner_from_a_cache_of_metadata(server):
+async def test_owner_from_a_metadata_cache_has_its_real_kind(server):
     """When the controller caches only metadata, the owner reference should have the owner's real kind."""
     server.add_resource(SECRETS)
     server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})

@@ -1,4 +1,4 @@
-"""The values that an author may pass to a write."""
+"""Which value types a write accepts, and how it encodes them."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ def site(server):
 
 
 @pytest.mark.parametrize("call", ["apply", "get_or_create", "patch", "patch_status"])
-async def test_one_template(server, call):
-    """When all runs fill in the same dictionary, each should write what it held at the call."""
+async def test_body_is_copied_at_the_time_of_the_call(server, call):
+    """When all reconciles mutate the same dict, it should write what the dict contained at each call."""
     server.create(WEBSITES, website("b"))
     template, creates = config_map(), not call.startswith("patch")
     ran = set()
@@ -54,7 +54,7 @@ async def test_one_template(server, call):
     assert [one.get("status", one)["data"]["a"] for one in found] == ["a", "b"]
 
 
-async def test_what_the_client_can_send(server):
+async def test_patch_with_client_serialized_values_is_sent_once(server):
     """When a patch has values that only the client turns into JSON, it should be sent, and only once."""
     given = {80: Text("a"), "day": date(2020, 1, 2), "of": V1ObjectReference(api_version="v1"), "file": "\udc80"}
 
@@ -70,8 +70,10 @@ async def test_what_the_client_can_send(server):
     assert found["spec"]["it"] == found["status"]["it"] == expected
 
 
-async def test_written_with_another_client(server):
-    """When a run knows an object only from a model passed to `wrote`, it should still get the whole of it."""
+async def test_get_or_create_after_wrote_returns_the_complete_object(server):
+    """When an object is known only from a partial model passed to `wrote`, it should be returned in full by
+    get_or_create.
+    """
     made = server.create(CONFIG_MAPS, config_map(namespace="shop"))["metadata"]
     metadata = V1ObjectMeta(name="c", namespace="shop", uid=made["uid"], resource_version=made["resourceVersion"])
 
@@ -133,8 +135,10 @@ def warnings(caplog):
 
 
 @pytest.mark.parametrize("call", CALLS)
-async def test_every_write_takes_the_same(server, call, caplog):
-    """When one kind of write takes a value, each should, with the same result and no warning."""
+async def test_all_write_methods_encode_values_alike(server, call, caplog):
+    """When a body has non-JSON values of supported types, it should be encoded alike by every write method, without a
+    warning.
+    """
     pairs = {
         "duration": (Duration.parse("90m"), "1h30m0s"),
         "quantity": (Quantity("1Gi") / 2, "512Mi"),
@@ -159,29 +163,31 @@ async def test_every_write_takes_the_same(server, call, caplog):
 
 
 @pytest.mark.parametrize(("call", "zone"), [("apply", "Z"), ("patch", "+00:00")])
-async def test_utc(server, call, zone):
-    """When a time is in UTC, each write should spell it as it always has: another text in a pod template restarts the pods."""
+async def test_utc_suffix_of_each_write_method_is_stable(server, call, zone):
+    """When a datetime is in UTC, it should keep each method's existing suffix, because a changed string in a pod
+    template restarts the pods.
+    """
     assert await write(server, call, datetime(2030, 1, 2, tzinfo=UTC)) == f"2030-01-02T00:00:00{zone}"
 
 
 @pytest.mark.parametrize("package", CLIENTS)
-async def test_a_whole_object_of_a_client(server, package):
-    """When the body is an object of either client, it should be applied."""
+async def test_kubernetes_client_model_can_be_applied(server, package):
+    """When the body is a V1ConfigMap of a supported Kubernetes client, it should be applied."""
     client = importlib.import_module(f"{package}.client")
     body = client.V1ConfigMap(metadata=client.V1ObjectMeta(name="c"), binary_data={"a": "/w=="})
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, body))
     assert (found.key, found["binaryData"]) == ("shop/c", {"a": "/w=="})
 
 
-async def test_a_model_of_pydantic(server):
+async def test_pydantic_model_is_written_with_its_aliases(server):
     """When a value is a pydantic model, it should be written under its aliases."""
     pydantic = pytest.importorskip("pydantic")
     model = pydantic.create_model("Spec", max_wait=(Duration, pydantic.Field(alias="maxWait")))
     assert await write(server, "apply", model(maxWait="10m")) == {"maxWait": "10m0s"}
 
 
-async def test_the_metadata_of_a_model(server):
-    """When a `Metadata` is written, what it leaves empty should neither remove finalizers nor keep a child from its owner."""
+async def test_empty_metadata_fields_are_not_written(server):
+    """When a written `Metadata` has empty fields, it should neither remove finalizers nor omit the owner reference."""
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": ["a.test/f"]}}, namespace="shop")
 
     async def act(_, context):
@@ -212,8 +218,10 @@ NAIVE = datetime(2030, 1, 2)  # noqa: DTZ001
         ("apply", Endpoint("n", "i"), {"node_name": "n", "podIP": "i"}, "spec.it.node_name is .*'json': 'nodeName'"),
     ],
 )
-async def test_what_others_cannot_read(server, call, value, stored, warning, caplog):
-    """When a value was always sent although Go cannot read it, it should still be, with one warning that has field and fix."""
+async def test_value_that_go_cannot_parse_is_sent_with_one_warning(server, call, value, stored, warning, caplog):
+    """When earlier releases sent a value that Go cannot parse, it should still be sent, with one warning that names the
+    field and the fix.
+    """
     assert await write(server, call, value, times=3) == stored
     (text,) = warnings(caplog)
     assert re.search(rf"in a write to websites\.v1\.example\.test, {warning}", text)
@@ -230,14 +238,14 @@ async def test_what_others_cannot_read(server, call, value, stored, warning, cap
         ("patch", {(1, 2): 3}, "spec.it is a map with a tuple as a key"),
     ],
 )
-async def test_what_cannot_be_written(server, call, value, error):
+async def test_unencodable_value_raises_type_error_with_its_path(server, call, value, error):
     """When a value cannot be written, a TypeError should name its field, and nothing should be sent."""
     with pytest.raises(TypeError, match=error):
         await write(server, call, value)
     assert writes(server) == []
 
 
-async def test_a_body_that_contains_itself(server):
+async def test_circular_body_raises_value_error(server):
     """When a body contains itself, a ValueError should say so."""
     endless = []
     endless.append(endless)

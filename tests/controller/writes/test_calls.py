@@ -20,7 +20,7 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
-async def test_a_write_that_is_cancelled(server, caplog):
+async def test_cancelled_write_logs_no_warning(server, caplog):
     """When a write in flight is cancelled, as after the loss of the Lease, asyncio should have nothing to log."""
     outcomes = []
 

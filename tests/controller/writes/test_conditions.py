@@ -20,7 +20,7 @@ def site(server):
 LONG_AGO = "2001-01-01T00:00:00Z"
 
 
-async def test_transition_times(server):
+async def test_last_transition_time_changes_only_with_the_status(server):
     """When a condition is set again, lastTransitionTime should change only if the status does."""
     stored = [{"type": name, "status": "True", "lastTransitionTime": LONG_AGO} for name in "AB"]
     server.patch(WEBSITES, "a", {"status": {"conditions": stored}}, namespace="shop")

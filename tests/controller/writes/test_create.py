@@ -57,7 +57,7 @@ def stored_despite(server, answer, *, seen=True):
     return fault
 
 
-async def test_a_generated_name(server, site):
+async def test_generate_name_creates_an_owned_object_per_call(server, site):
     """When the body has generateName, each call should create another object that the reconciled object controls."""
     async with stepping(server) as step:
         made = await step(lambda context: asyncio.gather(creating()(context), creating()(context)))
@@ -70,13 +70,13 @@ async def test_a_generated_name(server, site):
     assert "create" in server.role("operator")
 
 
-async def test_a_long_prefix(server):
-    """When the prefix is long, the name should be cut to 63 characters, as the server would cut it."""
+async def test_generated_name_is_truncated_to_63_characters(server):
+    """When generateName is long, it should truncate the name to 63 characters, as the API server does."""
     async with stepping(server) as step:
         assert len((await step(creating({"metadata": {"generateName": "c" * 100}}))).name) == 63
 
 
-async def test_a_fixed_name(server):
+async def test_taken_name_raises_already_exists(server):
     """When the name is taken, it should raise AlreadyExists and leave the object alone, even after an unknown outcome."""
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
@@ -88,7 +88,7 @@ async def test_a_fixed_name(server):
     assert [owners(one) for one in server.objects(CONFIG_MAPS)] == [[]]
 
 
-async def test_an_unowned_object_is_the_operators_own(server):
+async def test_adopt_false_accepts_an_object_created_without_an_owner(server):
     """When an object was created with owned=False, adopt=False should accept it, and an apply should keep its content."""
     async with stepping(server) as step:
         assert owners(await step(creating(config_map(), owned=False))) == []
@@ -104,7 +104,7 @@ async def test_an_unowned_object_is_the_operators_own(server):
         ({"generateName": "c-", "namespace": "other"}, ValueError, "pass owned=False"),
     ],
 )
-async def test_bad_bodies(server, metadata, error, message):
+async def test_invalid_body_raises_before_any_request(server, metadata, error, message):
     """When the body cannot be created as it is, it should say why and send nothing."""
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
@@ -113,7 +113,7 @@ async def test_bad_bodies(server, metadata, error, message):
 
 
 @pytest.mark.parametrize("method", ["apply", "get_or_create"])
-async def test_generate_name_in_an_apply(server, method):
+async def test_apply_with_generate_name_suggests_create(server, method):
     """When an apply has only generateName, the error should name context.create and context.wrote."""
     async with stepping(server) as step:
         with pytest.raises(ValueError, match=r"needs metadata.name.*context\.create.*context\.wrote"):
@@ -123,7 +123,7 @@ async def test_generate_name_in_an_apply(server, method):
 # ---------------------------------------------------------------------- the safeguards of the pipeline
 
 
-async def test_a_dead_owner(server, site):
+async def test_object_with_a_deleted_owner_is_not_created(server, site):
     """When the body names an owner that is gone, the object should not be created."""
     gone = reference(site) | {"name": "gone", "uid": "1"}
     async with stepping(server) as step:
@@ -132,7 +132,7 @@ async def test_a_dead_owner(server, site):
     assert names(server) == []
 
 
-async def test_without_permission_to_block(server, caplog):
+async def test_forbidden_block_owner_deletion_is_omitted(server, caplog):
     """When the server rejects blockOwnerDeletion, the object should be created without it."""
     server.faults.add(CREATE, faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion"))
     async with stepping(server) as step:
@@ -141,8 +141,10 @@ async def test_without_permission_to_block(server, caplog):
     assert len(warnings(caplog)) == 1
 
 
-async def test_created_by_a_finalizer(server):
-    """When a finalizer creates objects during a foreground deletion, they should last for the clean-up and then go."""
+async def test_objects_created_by_a_finalizer_last_until_it_finishes(server):
+    """When a finalizer creates objects during a foreground deletion, they should be garbage collected only after it
+    finishes.
+    """
     collector, during = Collector(server, WEBSITES, CONFIG_MAPS), []
 
     async def finalize(_, context):
@@ -158,7 +160,7 @@ async def test_created_by_a_finalizer(server):
     assert (len(during) >= 2, names(server)) == (True, [])
 
 
-async def test_the_next_reconcile_sees_it(server):
+async def test_next_reconcile_sees_the_created_object(server):
     """When the watch lags, the next reconcile should still find the object in the lister."""
     listers = []
 
@@ -183,7 +185,7 @@ async def test_the_next_reconcile_sees_it(server):
     assert len(names(server)) == 1
 
 
-async def test_a_reconcile_that_always_creates(server, caplog):
+async def test_creating_the_same_body_in_every_reconcile_backs_off(server, caplog):
     """When each reconcile creates the same body again, it should back off and say why, once."""
     async with operating(server, lambda _, context: _discard(creating()(context)), owning()):
         await asyncio.sleep(60)
@@ -192,8 +194,8 @@ async def test_a_reconcile_that_always_creates(server, caplog):
     assert "each reconcile creates another configmaps.v1 shop/c-* from the same body" in text
 
 
-async def test_a_fixed_name_that_is_deleted_each_time(server, caplog):
-    """When someone deletes the object after each create, it should back off and say so."""
+async def test_deletion_after_every_create_logs_one_warning(server, caplog):
+    """When another client deletes the object after each create, it should log one warning that says so."""
     after_writes(server, lambda: server.delete(CONFIG_MAPS, "c", namespace="shop"), verb="create")
     async with stepping(server) as step:
         for _ in range(6):
@@ -202,7 +204,7 @@ async def test_a_fixed_name_that_is_deleted_each_time(server, caplog):
     assert "shop/c is deleted each time" in text
 
 
-async def test_a_hot_loop_of_different_bodies(server, caplog):
+async def test_hot_loop_of_different_bodies_logs_one_warning(server, caplog):
     """When each reconcile creates a new body and so triggers the next, one warning should say so."""
     numbers = count()
 
@@ -226,7 +228,7 @@ LOST = {"500": BROKEN, "reset": faults.Script(End.RESET), "timeout": faults.Scri
 
 @pytest.mark.parametrize("answer", LOST.values(), ids=LOST)
 @pytest.mark.parametrize(("cache", "read"), [("cached", "list"), ("no cache", "get")])
-async def test_stored_without_a_response(server, answer, cache, read):
+async def test_retry_returns_the_object_that_a_failed_create_stored(server, answer, cache, read):
     """When a create was stored although it failed, and no cache shows it, the retry should return that object."""
     server.faults.add(CREATE, stored_despite(server, answer, seen=False))
     async with stepping(server, CACHES[cache]) as step:
@@ -238,7 +240,7 @@ async def test_stored_without_a_response(server, answer, cache, read):
     assert len(names(server)) == 2
 
 
-async def test_not_stored_after_all(server):
+async def test_retry_of_a_failed_create_reuses_the_name(server):
     """When the failed create was not stored, the retry should create the object, under the same name."""
     server.faults.add(CREATE, BROKEN)
     async with stepping(server) as step:
@@ -249,14 +251,14 @@ async def test_not_stored_after_all(server):
     assert [*sent] == names(server)
 
 
-async def test_a_retry_after_with_an_unknown_outcome(server):
+async def test_retry_after_does_not_duplicate_a_stored_object(server):
     """When the server asks for a retry of a create that it has stored, the call should return that object."""
     server.faults.add(CREATE, stored_despite(server, faults.status_answer(504, "Timeout", "later", retry_after=1)))
     async with stepping(server) as step:
         assert [(await step(creating())).name] == names(server)
 
 
-async def test_a_rejection_between_two_retries(server):
+async def test_generated_name_survives_a_rejected_retry(server):
     """When the retry is rejected, for example by a quota that the first object has used up, the name should be kept."""
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     server.faults.add(CREATE, FORBIDDEN)
@@ -270,8 +272,8 @@ async def test_a_rejection_between_two_retries(server):
 
 @pytest.mark.parametrize("retry_after", [None, 1])
 @pytest.mark.parametrize("collisions", [1, 7, 8])
-async def test_a_name_collision(server, collisions, retry_after):
-    """When a newly generated name is taken, it should try up to eight names, and never return a stranger's object."""
+async def test_name_collision_tries_up_to_eight_names(server, collisions, retry_after):
+    """When a generated name is taken, it should try up to eight names and never return another client's object."""
     taken = faults.status_answer(409, "AlreadyExists", "exists", retry_after=retry_after)
     server.faults.add(CREATE, stored_despite(server, taken), times=collisions)
     async with stepping(server) as step:
@@ -281,7 +283,7 @@ async def test_a_name_collision(server, collisions, retry_after):
     assert made.reason == "AlreadyExists" if collisions == 8 else made.name == sent[-1]
 
 
-async def test_an_unknown_outcome_after_a_collision(server):
+async def test_lost_response_after_a_collision_creates_no_duplicate(server):
     """When the request for the second name is stored without a response, the retry should return that object."""
     server.faults.add(CREATE, faults.status_answer(409, "AlreadyExists", "exists"))
     server.faults.add(CREATE, stored_despite(server, BROKEN))
@@ -294,7 +296,7 @@ async def test_an_unknown_outcome_after_a_collision(server):
 @pytest.mark.parametrize(
     ("status", "reason"), [(409, "AlreadyExists"), (403, "Forbidden"), (404, ""), (422, "Invalid")]
 )
-async def test_a_retry_after_that_cannot_help(server, status, reason):
+async def test_retry_after_on_a_final_rejection_is_ignored(server, status, reason):
     """When a final rejection has a Retry-After, neither the call nor the next reconcile should wait for it."""
     server.faults.add(CREATE, faults.status_answer(status, reason, "no", retry_after=20), times=None)
     start = asyncio.get_running_loop().time()
@@ -307,7 +309,7 @@ async def test_a_retry_after_that_cannot_help(server, status, reason):
 
 
 @pytest.mark.parametrize("case", ["the cache shows it", "another body"])
-async def test_a_further_object_after_an_unknown_outcome(server, case):
+async def test_deliberate_create_after_an_unknown_outcome_makes_a_new_object(server, case):
     """When the caller can see the stored object, or asks for a different one, a create should make a new object."""
     server.faults.add(CREATE, stored_despite(server, BROKEN, seen=case == "the cache shows it"))
     async with stepping(server, owning()) as step:
@@ -317,8 +319,8 @@ async def test_a_further_object_after_an_unknown_outcome(server, case):
     assert len(names(server)) == 2
 
 
-async def test_the_stored_object_cannot_be_read(server):
-    """When the retry may not read the object, it should return its name. If the read fails otherwise, it should raise."""
+async def test_retry_returns_the_name_if_the_read_is_forbidden(server):
+    """When a retried create cannot read the stored object, it should return its name after a 403 and otherwise raise."""
     server.faults.add(CREATE, stored_despite(server, BROKEN))
     gone = faults.status_answer(404, "NotFound", "not found")
     for answer in (BROKEN, gone, FORBIDDEN):
@@ -330,14 +332,14 @@ async def test_the_stored_object_cannot_be_read(server):
         assert [(await step(creating())).name] == names(server)
 
 
-async def test_a_name_beside_generate_name(server):
-    """When the body has both, the name should win, as on the server."""
+async def test_name_takes_precedence_over_generate_name(server):
+    """When the body has both name and generateName, it should use the name, as the API server does."""
     async with stepping(server) as step:
         assert (await step(creating(config_map(generateName="other-")))).name == "c"
 
 
-async def test_a_taken_name_beside_generate_name(server):
-    """When the body has both and the name is taken, it should raise at once, although the server asks for a retry."""
+async def test_taken_name_with_generate_name_is_not_retried(server):
+    """When the body has generateName and a name that is taken, it should raise at once despite the Retry-After."""
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
         with pytest.raises(ApiError, match="409 AlreadyExists") as caught:

@@ -37,7 +37,7 @@ def last_body(server):
         (EVENTS, EVENT | {"eventTime": NOON}, EVENT | {"eventTime": "2030-01-01T12:00:00.000000Z"}),
     ],
 )
-async def test_micro_times(server, resource, content, expected):
+async def test_micro_time_is_sent_with_six_fractional_digits(server, resource, content, expected):
     """When a field is a MicroTime, a whole second should be sent with six fractional digits, and no other field be added."""
     create(server, {})
     await once(server, lambda _, context: context.apply(resource, {"metadata": {"name": "x"}} | content))
@@ -49,7 +49,7 @@ async def test_micro_times(server, resource, content, expected):
 @pytest.mark.parametrize(
     ("value", "mistake"), [(timedelta(minutes=10), "a timedelta"), (NOON.replace(tzinfo=None), "without a time zone")]
 )
-async def test_what_pydantic_writes_and_go_cannot_read(server, caplog, value, mistake):
+async def test_pydantic_value_that_go_cannot_parse_logs_a_warning(server, caplog, value, mistake):
     """When pydantic writes a value in a form that Go cannot read, the warning should name the right mistake."""
     create(server, {})
     spec = make("pydantic", value=(type(value), REQUIRED))(value=value)
@@ -58,7 +58,7 @@ async def test_what_pydantic_writes_and_go_cannot_read(server, caplog, value, mi
     assert mistake in text
 
 
-async def test_a_timedelta_in_a_struct(server):
+async def test_struct_timedelta_is_accepted_only_in_a_model_class(server):
     """When a Struct has a timedelta, a patch should accept it only if a model reads that class, and so can read it back."""
     create(server, {"wait": "PT1S"})
     spec = make("msgspec", wait=(timedelta, REQUIRED))
@@ -72,7 +72,7 @@ async def test_a_timedelta_in_a_struct(server):
 
 
 @pytest.mark.parametrize("has_model", [True, False])
-async def test_none_in_an_applied_struct(server, has_model):
+async def test_none_in_an_applied_struct_is_omitted_only_with_a_model(server, has_model):
     """When an applied Struct has None, the field should be omitted if the controller has a model, and be null otherwise."""
     create(server, {})
     body = {"metadata": {"name": "c"}, "data": make("msgspec", a=(str | None, None))()}
@@ -84,8 +84,10 @@ async def test_none_in_an_applied_struct(server, has_model):
     assert last_body(server)["data"] == ({} if has_model else {"a": None})
 
 
-async def test_empty_lists_in_metadata(server):
-    """When the object's own Metadata has lost its last finalizer, it should be removed. A template should get no empty list."""
+async def test_empty_finalizers_are_sent_only_for_the_objects_metadata(server):
+    """When a patch empties the finalizers of the Metadata that was read, it should remove them, but send no empty list
+    for a template's Metadata.
+    """
     create(server, {}, finalizers=["a.test/f"])
 
     async def act(site, context):
@@ -99,7 +101,7 @@ async def test_empty_lists_in_metadata(server):
     )
 
 
-async def test_attributes_that_are_not_written(server):
+async def test_private_non_init_attribute_is_written_only_with_a_json_key(server):
     """When an attribute is private and not an argument of the constructor, it should be written only if it names its key."""
     create(server, {})
 
@@ -115,7 +117,7 @@ async def test_attributes_that_are_not_written(server):
     assert sorted(found["spec"].values()) == [1, 2, 4]
 
 
-async def test_a_named_key_is_never_respelled(server):
+async def test_explicit_json_key_is_never_respelled(server):
     """When an attribute names its key, that key should be written even if the object has a similar one."""
     create(server, {"PodIP": "old"})
     spec = dataclasses.make_dataclass("Spec", [("ip", str, dataclasses.field(default="", metadata={"json": "podIP"}))])
@@ -124,7 +126,7 @@ async def test_a_named_key_is_never_respelled(server):
 
 
 @pytest.mark.parametrize("case", ["given", "copy", "new", "copy of another object"])
-async def test_metadata_as_a_dict(server, case):
+async def test_none_removes_the_spec_only_in_an_instance_that_was_read(server, case):
     """When metadata is a plain dict, an empty spec should remove the stored one only in an instance that was read from the object."""
     create(server, {"size": 1})
     model = make("attrs", metadata=(dict[str, Any], REQUIRED), spec=(dict[str, Any] | None, None))
@@ -140,8 +142,8 @@ async def test_metadata_as_a_dict(server, case):
     assert ("spec" not in await run(server, model, act)) == (case in {"given", "copy"})
 
 
-async def test_a_singleton_patches_with_instances(server):
-    """When a singleton patches an object with a new instance, its defaults should remove nothing, and keys be spelled as usual."""
+async def test_singleton_patch_with_a_new_instance_removes_nothing(server):
+    """When a singleton patches an object with a new model instance, it should remove nothing and use camelCase keys."""
     create(server, {"size": 1}, finalizers=["a.test/f"])
     server.create(WEBSITES, website("b", MaxReplicas=9))
     spec = make("attrs", max_replicas=(int, 0))
@@ -165,8 +167,8 @@ async def _nothing():
 
 
 @pytest.mark.parametrize("target", ["the same kind", "the reconciled object"])
-async def test_the_spelling_of_a_built_in_kind(server, caplog, target):
-    """When a class was read from a built-in kind, whose keys the server spells, a new field should get that spelling."""
+async def test_key_spelling_is_learned_from_a_built_in_kind(server, caplog, target):
+    """When a class has read `hostPID` from a Pod, it should use that spelling for an object that lacks the field."""
     create(server, {})
     server.add_resource(PODS)
     for name, spec in (("with", {"hostPID": True}), ("without", {})):
@@ -181,7 +183,7 @@ async def test_the_spelling_of_a_built_in_kind(server, caplog, target):
     assert (last_body(server)["spec"], warnings(caplog)) == ({"hostPID": True}, [])
 
 
-async def test_the_spelling_of_another_reconciled_object(server):
+async def test_key_spelling_is_not_learned_from_another_custom_object(server):
     """When only another user's Website spells a key oddly, a child of this Website should not get that spelling."""
     create(server, {})
     server.create(WEBSITES, website("b", MaxReplicas="9"))
@@ -191,7 +193,7 @@ async def test_the_spelling_of_another_reconciled_object(server):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"maxReplicas": "2"}
 
 
-async def test_keys_that_are_no_guess(server, caplog):
+async def test_unambiguous_keys_are_not_logged_as_guesses(server, caplog):
     """When an attribute is a single word, or another object has the expected key, the log should not call it a guess."""
     create(server, {})
     server.create(WEBSITES, website("b", minReplicas=1))
@@ -202,15 +204,15 @@ async def test_keys_that_are_no_guess(server, caplog):
     assert "guess" not in caplog.text
 
 
-async def test_an_unset_attribute(server):
-    """When an attribute of a class that is no model is UNSET, only that attribute should be left out."""
+async def test_unset_attribute_is_omitted(server):
+    """When an attribute of a plain dataclass is msgspec.UNSET, it should omit only that attribute."""
     create(server, {})
     spec = make("dataclass", first=(Any, None), second=(int, 2))(first=msgspec.UNSET)
     await once(server, lambda _, context: context.patch({"spec": spec}))
     assert server.objects(WEBSITES)[0]["spec"] == {"second": 2}
 
 
-async def test_owner_references_of_both_forms(server):
+async def test_mixed_owner_references_all_get_an_api_version(server):
     """When a complete owner reference precedes one from a `Metadata`, the second should still get its apiVersion."""
     create(server, {}, ownerReferences=[OWNER])
     first = OWNER | {"name": "m", "uid": "2"}
@@ -223,7 +225,7 @@ async def test_owner_references_of_both_forms(server):
     assert [one["apiVersion"] for one in server.objects(CONFIG_MAPS)[0]["metadata"]["ownerReferences"]] == ["v1", "v1"]
 
 
-async def test_a_struct_that_is_a_list(server):
+async def test_array_like_struct_is_written_as_a_list(server):
     """When a Struct has array_like=True and no tag, it should be written as the list of its values."""
     create(server, {})
     pair = msgspec.defstruct("Pair", [("a", int), ("b", int)], array_like=True)(1, 2)
@@ -231,8 +233,10 @@ async def test_a_struct_that_is_a_list(server):
     assert server.objects(WEBSITES)[0]["spec"] == {"pair": [1, 2]}
 
 
-async def test_a_value_that_only_the_client_knows(server):
-    """When only the client's serializer can convert a value, its result should be written, unless that is the same value."""
+async def test_unknown_type_falls_back_to_the_client_serializer(server):
+    """When a value has an unknown type, it should use the client's serializer, and raise TypeError if that cannot
+    convert it.
+    """
     create(server, {})
     known, unknown = object(), object()
 
@@ -247,7 +251,7 @@ async def test_a_value_that_only_the_client_knows(server):
         await once(server, lambda _, context: context.patch({"spec": {"a": unknown}}), setup)
 
 
-async def test_an_instance_beside_a_cache_of_metadata(server):
+async def test_unset_default_overwrites_nothing_with_a_metadata_cache(server):
     """When the cache has only metadata, the stored fields are unknown, so an unset default should not overwrite them."""
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"a": "theirs"}})
@@ -260,7 +264,7 @@ async def test_an_instance_beside_a_cache_of_metadata(server):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "theirs", "b": "ours"}
 
 
-async def test_a_child_that_is_built_from_scratch(server):
+async def test_apply_of_a_new_instance_sends_its_defaults(server):
     """When a new instance is applied to an existing child, its defaults should be sent although the child lacks them."""
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})
@@ -278,7 +282,7 @@ def watching(resource, model):
     return lambda manager, _: manager.factory.informer(resource, model=model)
 
 
-async def test_a_default_in_another_format(server, caplog):
+async def test_default_stored_in_another_format_logs_no_warning(server, caplog):
     """When the stored status spells an unset default differently, no warning should say that the two differ."""
     status = make("pydantic", wait=(Duration, Duration(minutes=1)), phase=(str, ""))
     create(server, {})
@@ -288,7 +292,7 @@ async def test_a_default_in_another_format(server, caplog):
     assert (found["status"], warnings(caplog)) == ({"wait": "60s", "phase": "Done"}, [])
 
 
-async def test_an_incomplete_reference_in_a_dict(server):
+async def test_dict_owner_reference_without_api_version_is_rejected(server):
     """When a body of plain dicts has an owner reference without apiVersion, it should be rejected and not completed."""
     create(server, {}, ownerReferences=[OWNER])
     body = {"metadata": {"name": "c", "ownerReferences": [{key: OWNER[key] for key in ("kind", "name", "uid")}]}}
@@ -296,7 +300,7 @@ async def test_an_incomplete_reference_in_a_dict(server):
         await once(server, lambda _, context: context.apply(CONFIG_MAPS, body))
 
 
-async def test_the_status_of_an_object_in_no_cache(server):
+async def test_instance_is_written_to_the_status_of_an_uncached_object(server):
     """When no cache has an object, an instance should still be written to its status."""
     create(server, {})
     patch = {"status": make("attrs", phase=(str, ""))(phase="Done")}
@@ -310,7 +314,7 @@ async def test_the_status_of_an_object_in_no_cache(server):
     assert server.get(WEBSITES, "b", namespace="shop")["status"] == {"phase": "Done"}
 
 
-async def test_two_models_of_one_resource(server):
+async def test_patch_adds_no_default_if_a_resource_has_two_models(server):
     """When two models read a resource, an instance should be compared through its own, so that no default is added."""
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0), paused=(bool, False))
@@ -323,7 +327,7 @@ async def test_two_models_of_one_resource(server):
     assert server.objects(WEBSITES)[0]["spec"] == {"size": 2}
 
 
-async def test_plain_metadata_beside_an_instance(server):
+async def test_patch_can_mix_dict_metadata_with_an_instance(server):
     """When the model has a class for metadata and the patch has a dict there, both parts should be written."""
     create(server, {"size": 1})
     spec = make("attrs", size=(int, 0))
@@ -333,7 +337,7 @@ async def test_plain_metadata_beside_an_instance(server):
     assert (found["metadata"]["labels"], found["spec"]) == ({"a": "b"}, {"size": 2})
 
 
-async def test_an_instance_in_the_finalizer_of_a_quarantined_object(server):
+async def test_key_spelling_is_not_learned_from_a_quarantined_object(server):
     """When the reconciled object is quarantined, it should not be consulted for the spelling of a key."""
     create(server, {"wait": "x"}, finalizers=["a.test/f"])
     server.delete(WEBSITES, "a", namespace="shop")
@@ -352,7 +356,7 @@ async def test_an_instance_in_the_finalizer_of_a_quarantined_object(server):
     assert [one["data"] for one in server.objects(CONFIG_MAPS)] == [{"maxReplicas": "2"}]
 
 
-async def test_an_edited_copy_in_another_namespace(server):
+async def test_applied_copy_from_another_namespace_gains_no_defaults(server):
     """When an edited copy of an object in another namespace is applied, the model's defaults should not be added."""
     create(server, {})
     stored = server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "other"}, "data": {"b": "1"}})
@@ -363,7 +367,7 @@ async def test_an_edited_copy_in_another_namespace(server):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"b": "2"}
 
 
-async def test_an_instance_after_a_write_that_the_cache_lacks(server):
+async def test_second_patch_adds_no_default_while_the_cache_lags(server):
     """When the cache lacks our first patch, a second one should be compared with the response, and add no default."""
     create(server, {})
     server.create(CONFIG_MAPS, {"metadata": {"name": "c", "namespace": "shop"}, "data": {"b": "1"}})

@@ -32,7 +32,7 @@ def counts(server):
     return [event["count"] for event in server.objects(EVENTS)]
 
 
-async def test_a_repeated_event(server):
+async def test_repeated_event_increments_the_count_across_restarts(server):
     """When an Event repeats, also after a restart, it should be one object that is named after its subject and counts up."""
     for expected in (3, 6):
         async with stepping(server) as step:
@@ -42,7 +42,7 @@ async def test_a_repeated_event(server):
     assert server.objects(EVENTS)[0]["metadata"]["name"].startswith("a.")
 
 
-async def test_an_expired_event(server):
+async def test_expired_event_is_recreated_with_a_count_of_one(server):
     """When the server has deleted an Event that then repeats, it should be created again and count from one."""
     async with stepping(server) as step:
         await step(saying("hello", "hello"))
@@ -53,7 +53,7 @@ async def test_an_expired_event(server):
     assert counts(server) == [2]
 
 
-async def test_an_event_that_expires_during_its_creation(server):
+async def test_event_that_expires_after_already_exists_is_still_written(server):
     """When an Event seems to exist and is gone a moment later, it should still be written."""
     server.faults.add(match("create", EVENTS), faults.status_answer(409, "AlreadyExists", "exists"))
     async with stepping(server) as step:
@@ -62,7 +62,7 @@ async def test_an_event_that_expires_during_its_creation(server):
 
 
 @pytest.mark.parametrize(("message", "is_cut"), [("é" * 500, False), ("x" * 1001, True), ("é" * 501, True)])
-async def test_a_long_message(server, message, is_cut):
+async def test_message_is_truncated_to_1000_bytes(server, message, is_cut):
     """When a message has more than 1,000 bytes, it should be cut to fit. A shorter one should stay as it is."""
     async with stepping(server) as step:
         await step(saying(message))
@@ -70,7 +70,7 @@ async def test_a_long_message(server, message, is_cut):
     assert (written != message, len(written.encode()) <= 1000) == (is_cut, True)
 
 
-async def test_the_rate_limit(server):
+async def test_events_are_rate_limited_per_object_uid(server):
     """When an object has had 25 Events, it should get one more after five minutes, and a recreated object 25 again."""
     async with stepping(server) as step:
         await step(saying(*["hello"] * 30))
@@ -88,7 +88,7 @@ async def test_the_rate_limit(server):
 @pytest.mark.parametrize(
     ("answer", "cause"), [(BROKEN, "events: broken"), (faults.Answer(201, "<p>"), "too: DecodeError")]
 )
-async def test_events_that_cannot_be_written(server, caplog, answer, cause):
+async def test_failed_event_writes_log_one_warning(server, caplog, answer, cause):
     """When Events fail, one warning should give the server's error, or only the type of any other exception."""
     server.faults.add(match("create", EVENTS), answer, times=None)
     async with stepping(server) as step:
@@ -97,7 +97,7 @@ async def test_events_that_cannot_be_written(server, caplog, answer, cause):
     assert text.endswith(cause)
 
 
-async def test_the_content_type_of_a_new_event(server):
+async def test_new_event_is_sent_as_application_json(server):
     """When an Event is created, it should be sent as plain JSON, because a real server rejects a POST of a patch."""
     async with stepping(server) as step:
         await step(saying("hello"))
@@ -112,7 +112,7 @@ async def quarantined(server, setup=lambda *_: None, **options):
     return entry
 
 
-async def test_an_object_that_stays_quarantined(server):
+async def test_quarantine_event_is_renewed_every_half_hour(server):
     """When an object stays quarantined, its Event should be renewed once in half an hour, so that it never expires."""
     entry = await quarantined(server, checks=[checks.duration("spec.domain")])
     events = Mock(EventRecorder)
@@ -125,7 +125,7 @@ async def test_an_object_that_stays_quarantined(server):
     await asyncio.wait([reporting])
 
 
-async def test_a_problem_without_a_fix_command(server):
+async def test_quarantine_event_without_a_fix_states_only_the_problem(server):
     """When there is no fix command for a quarantined object, the Event should end after the problem."""
     model = make("attrs", spec=(make("attrs", domian=(str, REQUIRED)), REQUIRED))
     entry = await quarantined(
@@ -134,7 +134,7 @@ async def test_a_problem_without_a_fix_command(server):
     assert server.objects(EVENTS)[0]["message"] == f"cannot be read and is withheld: {entry.summary}"
 
 
-async def test_a_fix_command_that_is_too_long(server):
+async def test_quarantine_event_omits_an_overlong_fix_command(server):
     """When the fix command would be truncated, the Event should leave it out, since half a command must not be run."""
     spec = {f"wait{n}": "x" for n in range(7)}
     server.create(WEBSITES, website("b" * 250, **spec))

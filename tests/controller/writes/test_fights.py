@@ -16,15 +16,17 @@ def state(version, metadata=None, **content):
     return KubeObject.parse(json.dumps({"metadata": metadata, **content}).encode())
 
 
-def test_what_counts_as_an_edit_of_the_spec():
-    """When a kind has a generation, that should decide. Otherwise a change of data should count, and a label not."""
+def test_spec_revision_follows_the_generation_or_the_content():
+    """When an object has a generation, it should be the spec revision. Otherwise the revision should change with the
+    data but not with labels.
+    """
     assert spec_revision(state(1, {"generation": 7}, spec={})) == 7
     before = spec_revision(state(1, data={"a": "b"}))
     assert spec_revision(state(2, {"labels": {"a": "b"}}, data={"a": "b"})) == before
     assert spec_revision(state(2, data={"a": "c"})) != before
 
 
-def test_changed_fields_with_a_cache_of_metadata():
+def test_metadata_cache_reports_content_changes_by_top_level_field():
     """When only the old metadata is known, a label should be named exactly, and other content by its top-level field."""
     before = state(1, {"labels": {"a": "old"}}, kind="PartialObjectMetadata")
     body = {"metadata": {"labels": {"a": "new"}}, "data": {"a": "b"}}
@@ -36,11 +38,11 @@ def test_changed_fields_with_a_cache_of_metadata():
     [({"a": None}, {"a": "b"}, None), ([1], [1, 2], [1])],
     ids=["the last key is removed", "a list gets shorter"],
 )
-def test_a_field_that_changes_its_form(body, before, after):
+def test_removed_map_or_resized_list_is_reported_as_a_whole(body, before, after):
     """When a write removes a map or changes the length of a list, that field should be named as a whole."""
     assert [*changed_fields({"data": body}, state(1, data=before), state(2, data=after))] == [("data",)]
 
 
-def test_the_command_for_a_core_resource():
+def test_kubectl_command_omits_the_version_of_a_core_resource():
     """When the resource has no API group, the command should omit the version, which kubectl would take for a group."""
     assert "kubectl get configmaps --field-selector" in WriteFight.deleted_again(CONFIG_MAPS, "shop/c").description

@@ -13,7 +13,7 @@ from tests.controller.writes.stepping import after_writes, stepping, warnings
 
 
 @pytest.mark.parametrize(("pause", "is_repeat"), [(FIGHT_SECONDS - 1, True), (FIGHT_SECONDS + 1, False)])
-async def test_the_same_write_after_a_pause(pause, is_repeat):
+async def test_same_write_is_a_repeat_only_within_a_minute(pause, is_repeat):
     """When the same write is needed again, it should count as a repeat only within a minute."""
     history = History("site")
     write_id = (CONFIG_MAPS, "shop/c", "manager")
@@ -35,7 +35,7 @@ async def test_short_fights_do_not_add_up(server, caplog):
     assert warnings(caplog) == []
 
 
-async def test_an_edit_during_a_fight_over_a_label(server):
+async def test_spec_edit_ends_the_backoff_of_a_fight_over_a_label(server):
     """When the fight is over a label of the reconciled object, an edit of its spec should be reconciled at once."""
     server.create(WEBSITES, website(size=1))
     theirs = {"metadata": {"labels": {"a": "theirs"}}}

@@ -9,7 +9,7 @@ from tests.controller.operating import WEBSITES, operating, website
 from tests.controller.writes.stepping import warnings
 
 
-async def test_a_hot_loop_in_a_nested_field(server, caplog):
+async def test_hot_loop_warning_names_the_nested_field(server, caplog):
     """When a nested field changes in every reconcile, the warning should name that field and none of its parents."""
     server.create(WEBSITES, website())
     steps = count()

@@ -1,4 +1,4 @@
-"""Instances of a model in a write: nothing changes that their author has not set."""
+"""Writing a model instance changes only the fields that the caller has set."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def whole(library: str, **more: Any) -> tuple[type, type]:
 
 @each_library
 @pytest.mark.parametrize("typed", [True, False])
-async def test_a_patch_of_one_label(server, library, typed):
+async def test_defaults_of_a_new_instance_remove_nothing(server, library, typed):
     """When a new instance sets one label, its defaults should remove nothing."""
     create(server, {"size": 1}, **KEPT)
     model, meta = whole(library)
@@ -74,8 +74,8 @@ async def test_a_patch_of_one_label(server, library, typed):
 
 @pytest.mark.parametrize("library", ["attrs", "dataclass", "msgspec"])
 @pytest.mark.parametrize("in_place", [True, False])
-async def test_removing_from_what_was_read(server, library, in_place):
-    """When the instance was read, emptying its finalizers or its spec should remove them."""
+async def test_emptied_fields_of_a_read_instance_are_removed(server, library, in_place):
+    """When the finalizers and spec of an instance read from the server are emptied, it should remove them."""
     create(server, {"size": 1}, **KEPT)
 
     async def act(site, context):
@@ -90,8 +90,10 @@ async def test_removing_from_what_was_read(server, library, in_place):
     assert found["metadata"]["annotations"] == {"a": "b"}
 
 
-async def test_what_pydantic_knows_to_be_set(server, pydantic):
-    """When a status sets a value and a None, only those should be written, and a default that was changed in place."""
+async def test_unset_pydantic_fields_keep_their_stored_values(server, pydantic):
+    """When a pydantic status is patched, it should write the fields that were set or mutated, and keep the other stored
+    values.
+    """
 
     class Status(pydantic.BaseModel):
         phase: str | None = None
@@ -111,7 +113,7 @@ async def test_what_pydantic_knows_to_be_set(server, pydantic):
 
 
 @each_library
-async def test_the_first_status(server, library):
+async def test_first_status_is_written_with_its_defaults(server, library):
     """When there is no status yet, a new instance should be written with its defaults."""
     server.create(WEBSITES, website())
     status = make(library, phase=(str, "Pending"), error=(str | None, None))
@@ -120,8 +122,10 @@ async def test_the_first_status(server, library):
 
 
 @each_library
-async def test_another_writer_meanwhile(server, library):
-    """When another writer changes a field during the run, a patch of the spec that was read should leave that."""
+async def test_patch_of_a_read_spec_keeps_a_concurrent_edit(server, library):
+    """When another client edits the spec during a reconcile, it should keep that edit in a patch with the spec read
+    earlier.
+    """
     create(server, {"size": 1, "image": "old"})
     spec = make(library, size=(int, 0), image=(str, ""), zone=(str | None, None), paused=(bool, False))
 
@@ -135,8 +139,8 @@ async def test_another_writer_meanwhile(server, library):
 
 
 @pytest.mark.parametrize("other_client", [False, "just now", "later"])
-async def test_there_and_back(server, other_client):
-    """When a run changes a value and then writes what it had read, the last write should count."""
+async def test_writing_the_read_spec_reverts_an_own_change(server, other_client):
+    """When a reconcile changes a value and then writes the spec that it read, it should restore the original value."""
     create(server, {"size": 1})
 
     async def act(site, context):
@@ -155,8 +159,10 @@ async def test_there_and_back(server, other_client):
 
 
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_what_pydantic_writes(server, pydantic, call, caplog):
-    """When a class has its own JSON form, that should be stored, and a secret as what it is."""
+async def test_pydantic_serializers_and_secret_values_are_used(server, pydantic, call, caplog):
+    """When a pydantic model has serializers, aliases and secrets, it should store its JSON form with the secrets
+    unmasked.
+    """
 
     class Spec(pydantic.BaseModel):
         key: pydantic.Base64Bytes
@@ -176,16 +182,16 @@ async def test_what_pydantic_writes(server, pydantic, call, caplog):
     assert warnings(caplog) == []
 
 
-async def test_binary_data_in_pydantic(server, pydantic):
-    """When a class that is only written has bytes that are no text, they should be base64."""
+async def test_binary_data_in_pydantic_is_base64_encoded(server, pydantic):
+    """When a pydantic class that no informer reads has non-UTF-8 bytes, it should write them as base64."""
     model = pydantic.create_model("Spec", data=(dict[str, bytes], ...), key=(pydantic.Base64Bytes, ...))
     create(server, {})
     await once(server, lambda _, context: context.patch({"spec": model(data={"a": b"\xff"}, key="YWJj")}))
     assert server.objects(WEBSITES)[0]["spec"] == {"data": {"a": "/w=="}, "key": "YWJj"}
 
 
-async def test_a_secret_that_stays_hidden(server, pydantic):
-    """When a serializer turns a secret into stars, the write should be refused."""
+async def test_secret_serialized_as_asterisks_is_rejected(server, pydantic):
+    """When a serializer masks a secret with asterisks, it should raise TypeError and send nothing."""
 
     class Spec(pydantic.BaseModel):
         password: Annotated[pydantic.SecretStr, pydantic.PlainSerializer(lambda one: f"admin:{one}", when_used="json")]
@@ -206,7 +212,7 @@ def with_containers(library: str, **declared: Any) -> tuple[type, type]:
 
 @each_library
 @pytest.mark.parametrize("call", ["patch", "apply"])
-async def test_items_keep_what_is_not_declared(server, library, call, caplog):
+async def test_list_items_keep_undeclared_fields(server, library, call, caplog):
     """When items of a list are changed, moved and added, each should keep the fields that the model lacks."""
     create(server, {"containers": [WEB, PROXY]})
     model, container = with_containers(library, name=(str, REQUIRED), pull=(str | None, None))
@@ -221,8 +227,10 @@ async def test_items_keep_what_is_not_declared(server, library, call, caplog):
     assert warnings(caplog) == []
 
 
-async def test_a_patch_of_another_object(server):
-    """When the instance of another object is changed and patched, its items should keep their own fields."""
+async def test_list_items_of_another_object_keep_undeclared_fields(server):
+    """When another object is patched with model instances, it should keep the undeclared fields of that object's list
+    items.
+    """
     create(server, {"containers": [WEB]})
     server.create(WEBSITES, website("b", containers=[PROXY]))
     model, container = with_containers("attrs", name=(str, REQUIRED))
@@ -231,7 +239,7 @@ async def test_a_patch_of_another_object(server):
     assert server.get(WEBSITES, "b", namespace="shop")["spec"]["containers"] == [PROXY | {"image": "proxy:2"}]
 
 
-async def test_items_that_the_class_sorts(server):
+async def test_sorted_list_items_keep_their_own_undeclared_fields(server):
     """When a class sorts a list, no item should get the fields of another."""
     create(server, {"containers": [WEB, PROXY]})
     container = make("attrs", image=(str, REQUIRED))
@@ -246,8 +254,8 @@ async def test_items_that_the_class_sorts(server):
     assert found["spec"]["containers"] == [PROXY, WEB | {"image": "web:2"}]
 
 
-async def test_an_item_in_place_of_another(server, caplog):
-    """When an item gets another name, it should be a new one, and a warning should name what the old one had."""
+async def test_renamed_item_loses_undeclared_fields_with_a_warning(server, caplog):
+    """When a list item is renamed, it should be written as a new item, with a warning that names the lost fields."""
     create(server, {"containers": [WEB]})
 
     async def act(site, context):
@@ -261,7 +269,7 @@ async def test_an_item_in_place_of_another(server, caplog):
 
 
 @each_library
-async def test_items_of_a_class_that_is_no_model(server, library, caplog):
+async def test_items_of_a_non_model_class_replace_the_list_with_a_warning(server, library, caplog):
     """When no model reads the class of an item, the list should be replaced, and a warning should name what is lost."""
     create(server, {"containers": [WEB]})
     item = with_containers(library, name=(str, REQUIRED))[1](name="web", image="web:2")
@@ -272,14 +280,14 @@ async def test_items_of_a_class_that_is_no_model(server, library, caplog):
 
 
 async def test_a_dict_replaces_an_item(server):
-    """When a list of dicts is patched, it should be exactly that afterwards."""
+    """When a patch has a list of plain dicts, it should replace the stored items completely."""
     create(server, {"containers": [WEB]})
     patch = {"metadata": Metadata(labels={"a": "b"}), "spec": {"containers": [{"name": "web", "image": "web:1"}]}}
     found = await run(server, with_containers("attrs")[0], lambda _, context: context.patch(patch))
     assert found["spec"] == patch["spec"]
 
 
-async def test_the_owners_of_another_object(server):
+async def test_owner_references_copied_from_metadata_are_complete(server):
     """When the owner references of a `Metadata` are passed on, they should be complete."""
     create(server, {}, ownerReferences=[OWNER])
 
@@ -291,7 +299,7 @@ async def test_the_owners_of_another_object(server):
     assert server.objects(CONFIG_MAPS)[0]["metadata"]["ownerReferences"] == [OWNER | {"controller": False}]
 
 
-async def test_a_time_with_six_digits(server):
+async def test_timestamp_keeps_the_stored_microsecond_format(server):
     """When a time had the six digits of a MicroTime, a new one on a whole second should have them too."""
     create(server, {"at": "2030-01-02T03:04:05.000001Z"})
     spec = make("attrs", at=(datetime, REQUIRED))
@@ -311,8 +319,10 @@ async def test_a_time_with_six_digits(server):
         ({}, "maxReplicas", True),
     ],
 )
-async def test_one_object_decides_for_no_other(server, had, stored, is_guess, caplog):
-    """When another object spells a key in its own way, this one should keep its spelling, or get the usual as a guess."""
+async def test_key_spelling_of_another_object_is_not_copied(server, had, stored, is_guess, caplog):
+    """When another object spells a key differently, it should keep the patched object's spelling, or else use camelCase
+    and warn.
+    """
     server.create(WEBSITES, {"metadata": {"name": "0", "namespace": "shop"}, "spec": {"MaxReplicas": 9}})
     create(server, had)
     spec = make("dataclass", "Spec", max_replicas=(int, 0))
@@ -323,7 +333,7 @@ async def test_one_object_decides_for_no_other(server, had, stored, is_guess, ca
     assert [guess in text for text in warnings(caplog)] == [True] * is_guess
 
 
-async def test_a_key_that_no_object_has(server, caplog):
+async def test_key_that_no_object_has_is_logged_as_a_guess(server, caplog):
     """When no object shows the key of an attribute, the log should say that it is guessed."""
     create(server, {})
     spec = make("dataclass", "Postgres", pg_hba=(str, ""))

@@ -25,7 +25,7 @@ def site(server):
     [({}, "patch"), ({"label_selector": "a=b"}, "patch, patch"), ({"namespace": ["other", "third"]}, "patch, patch")],
     ids=["selected", "not selected", "another namespace"],
 )
-async def test_a_repeat_before_the_cache_has_the_first(server, options, expected):
+async def test_immediate_repeat_is_skipped_only_for_a_watched_object(server, options, expected):
     """When a write is repeated at once, it should be skipped only if an informer would report a change in between."""
     server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b"changed" in line), times=None)
 
@@ -37,8 +37,8 @@ async def test_a_repeat_before_the_cache_has_the_first(server, options, expected
         assert await step.sends(twice) == expected
 
 
-async def test_a_repeat_after_the_cache_has_lost_the_object(server):
-    """When the cache has passed our write and no longer has the object, the repeat should be sent."""
+async def test_apply_is_resent_after_the_cache_sees_a_deletion(server):
+    """When the cache has seen an applied object being deleted, it should send the same apply again."""
 
     async def act(context):
         await context.apply(CONFIG_MAPS, config_map("d"), owned=False)
@@ -51,7 +51,7 @@ async def test_a_repeat_after_the_cache_has_lost_the_object(server):
     assert step.requests.startswith("apply, apply")
 
 
-async def test_the_uid_of_a_write_that_the_cache_lacks(server):
+async def test_delete_uses_the_uid_of_an_object_not_yet_cached(server):
     """When an earlier reconcile created an object that the cache has not seen, a delete should name that object's uid."""
     server.faults.add(match("watch", CONFIG_MAPS), faults.DropEvents(lambda line: b'"d"' in line), times=None)
     server.watch_rules.bookmark_period = None
@@ -61,7 +61,7 @@ async def test_the_uid_of_a_write_that_the_cache_lacks(server):
     assert [made.uid.encode() in one.body for one in server.requests if one.verb == "delete"] == [True]
 
 
-async def test_progress_in_another_field_each_time(server, caplog):
+async def test_changing_alternate_fields_is_not_a_hot_loop(server, caplog):
     """When a long series of reconciles never changes the same field twice in a row, it should not be called a hot loop."""
     steps = count()
 
@@ -81,8 +81,10 @@ async def test_progress_in_another_field_each_time(server, caplog):
 
 
 @pytest.mark.parametrize("meanwhile", ["changed after the read", "deleted before the read"])
-async def test_the_read_for_a_repeated_patch_is_outdated(server, meanwhile):
-    """When a metadata-only cache is newer than the read that shows a no-op, or the read finds nothing, it should be sent."""
+async def test_repeated_patch_is_sent_if_its_noop_check_is_outdated(server, meanwhile):
+    """When the read that checks for a no-op is older than the metadata cache or finds no object, it should send the
+    patch.
+    """
 
     async def interfere(exchange, proceed):
         async def change_first(data, send):

@@ -24,8 +24,8 @@ def part(module):
     return module.removeprefix(PREFIX).partition(".")[0]
 
 
-def test_every_part_has_a_row():
-    """When a module or folder is added to `controller/writes` or removed, it should be so in the table too."""
+def test_every_module_is_assigned_to_a_layer():
+    """When LAYERS is compared with `controller/writes`, it should list exactly its modules and folders."""
     assert {part(module) for module in modules("informer") if module.startswith(PREFIX)} == ROW.keys()
 
 

@@ -41,12 +41,12 @@ def calls(work, kind: str, length: int) -> int:
 
 @pytest.mark.parametrize("kind", ["map", "set"])
 @pytest.mark.parametrize("work", WORK.values(), ids=WORK)
-def test_linear_cost(work, kind):
+def test_cost_grows_linearly_with_the_list_length(work, kind):
     """When a list has ten times the items, it should take at most eleven times the calls."""
     assert calls(work, kind, 600) <= 11 * calls(work, kind, 60)
 
 
-def test_which_items_a_step_selects():
+def test_list_index_finds_items_in_list_order():
     """When items omit a merge key, repeat one, or are maps in a set, they should be found in the order of the list."""
     items = [{"port": 2, "protocol": "UDP"}, "text", {"port": 1}, {"port": 1, "protocol": "TCP"}, {"a": [1]}]
     index, tcp, udp = ListIndex(items), 'k:{"port":1,"protocol":"TCP"}', 'k:{"port":2,"protocol":"UDP"}'

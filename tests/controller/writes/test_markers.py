@@ -1,4 +1,4 @@
-"""A label or annotation of the reconciled object that is set again: a new request, or a write fight."""
+"""Telling a write fight from a user who sets a marker (a label or annotation that triggers work) again."""
 
 from __future__ import annotations
 
@@ -69,8 +69,8 @@ VERBS = {
 
 @pytest.mark.parametrize("field", ["annotations", "labels"])
 @pytest.mark.parametrize("verb", VERBS)
-async def test_repeated_requests(server, caplog, verb, field):
-    """When a marker is set again just over 3 s after each write, every request should be served at once."""
+async def test_marker_set_again_after_three_seconds_causes_no_backoff(server, caplog, verb, field):
+    """When a trigger label or annotation is set again just over 3 s after each write, it should reconcile at once."""
 
     async def reconcile(site, context):
         if is_requested(site, field):
@@ -82,8 +82,8 @@ async def test_repeated_requests(server, caplog, verb, field):
 
 
 @pytest.mark.parametrize("verb", VERBS)
-async def test_a_faster_opponent(server, caplog, verb):
-    """When a marker is set again just under 3 s after each write, it should back off and warn."""
+async def test_marker_set_again_within_three_seconds_is_a_fight(server, caplog, verb):
+    """When a trigger annotation is set again just under 3 s after each write, it should back off and warn."""
     after_writes(server, lambda: asyncio.get_running_loop().call_later(2.9, edit, server), name="a")
     edit(server)
 
@@ -98,8 +98,8 @@ async def test_a_faster_opponent(server, caplog, verb):
     assert "keeps repeating a write" in text
 
 
-async def test_a_fast_opponent_and_a_slow_reconcile(server, caplog):
-    """When the marker is set again at once, it should be a fight although our own writes are 5 s apart."""
+async def test_fight_is_detected_despite_slow_reconciles(server, caplog):
+    """When a removed annotation is restored at once, it should report a fight although reconciles take 5 s."""
     after_writes(server, lambda: edit(server), name="a")
     edit(server)
 
@@ -113,16 +113,18 @@ async def test_a_fast_opponent_and_a_slow_reconcile(server, caplog):
     assert "keeps repeating a write" in text
 
 
-async def test_requests_after_a_fight(server):
-    """When requests arrive during the long backoff of a fight that is over, they should not prolong that backoff."""
+async def test_new_markers_do_not_prolong_the_fight_backoff(server):
+    """When a trigger annotation is set during the backoff of a finished fight, it should not prolong the backoff."""
     after_writes(server, lambda: edit(server), times=1, name="a")
     edit(server)
     async with operating(server, clear, backoff=Backoff(initial=30, jitter=0)):
         assert await request_in_intervals(server, [7] * 8) == [True] * 4 + [False] * 4
 
 
-async def test_an_opponent_that_is_sometimes_slow(server, caplog):
-    """When an opponent usually sets the marker again at once, its slower turns should not restart the fight."""
+async def test_occasional_slow_revert_does_not_reset_the_backoff(server, caplog):
+    """When another client restores an annotation at once but occasionally later, it should keep backing off and warn
+    once.
+    """
     delays = itertools.cycle([0.1] * 5 + [4])
     after_writes(server, lambda: asyncio.get_running_loop().call_later(next(delays), edit, server), name="a")
     edit(server)
@@ -134,8 +136,8 @@ async def test_an_opponent_that_is_sometimes_slow(server, caplog):
 
 
 @pytest.mark.parametrize("seconds", [0, 4])
-async def test_a_fight_with_itself(server, caplog, seconds):
-    """When each reconcile changes an annotation back and forth, those writes should not count as requests."""
+async def test_reconcile_that_toggles_an_annotation_backs_off(server, caplog, seconds):
+    """When each reconcile changes an annotation back and forth, it should back off and warn."""
 
     async def reconcile(_, context):
         await context.patch({"metadata": {"annotations": {"phase": "working"}}})
@@ -149,7 +151,7 @@ async def test_a_fight_with_itself(server, caplog, seconds):
     assert "keeps repeating a write" in text
 
 
-async def test_a_stop_soon_after_a_write(server):
+async def test_stop_after_a_write_releases_the_informer(server):
     """When the manager stops just after a write to the reconciled object, no timer should keep its informer alive."""
     edit(server)
     async with operating(server, clear) as (manager, controller):
@@ -161,8 +163,8 @@ async def test_a_stop_soon_after_a_write(server):
     assert (is_waiting(server), informer()) == (False, None)
 
 
-async def test_the_same_phases_for_each_request(server, caplog):
-    """When each request takes the status through the same phases and stamps an annotation, it should be no fight."""
+async def test_same_status_phases_for_each_marker_are_not_a_fight(server, caplog):
+    """When each trigger annotation causes the same sequence of status writes, it should neither back off nor warn."""
 
     async def reconcile(site, context):
         if is_requested(site):
@@ -176,8 +178,10 @@ async def test_the_same_phases_for_each_request(server, caplog):
     assert (any(waiting), warnings(caplog)) == (False, [])
 
 
-async def test_the_first_request_after_a_restart(server):
-    """When the apply that resets the marker was skipped at the start, the first request should cause no backoff."""
+async def test_first_marker_after_a_restart_causes_no_backoff(server):
+    """When the apply that resets a trigger annotation was a no-op at startup, it should not back off once the
+    annotation is set.
+    """
 
     async def reconcile(_, context):
         await VERBS["apply"](context, "annotations")
@@ -198,8 +202,10 @@ OTHER_FIGHTS = {
 
 @pytest.mark.parametrize("requests", [False, True], ids=["alone", "between requests"])
 @pytest.mark.parametrize(("resource", "name", "template"), OTHER_FIGHTS.values(), ids=OTHER_FIGHTS)
-async def test_a_slow_fight_over_something_else(server, caplog, resource, name, template, requests):
-    """When anything but a marker is changed back every 20 s, it should be a fight, also if requests arrive meanwhile."""
+async def test_slow_revert_of_any_other_field_is_a_fight(server, caplog, resource, name, template, requests):
+    """When a field other than the reconciled object's labels and annotations is reverted every 20 s, it should report a
+    fight.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     ours, theirs = (json.loads(json.dumps(template).replace("?", value)) for value in ("ours", "theirs"))
 

@@ -1,4 +1,4 @@
-"""An operator takes over the fields and finalizers of an earlier one, and keeps its objects beside people and webhooks."""
+"""Migrating an earlier operator's fields and finalizers, and converging despite user edits and webhooks."""
 
 from __future__ import annotations
 
@@ -83,8 +83,10 @@ def is_take(request):
 
 
 @every_cache
-async def test_taken_fields(server, site, setup, caplog):
-    """When a manager's fields are taken, those that the body lacks should go, once; its finalizer and others' fields stay."""
+async def test_taken_fields_missing_from_the_body_are_removed_once(server, site, setup, caplog):
+    """When take_fields_of names a manager, it should remove that manager's fields that the body lacks, once, and keep
+    finalizers and other managers' fields.
+    """
     await made_by_old(server, ownerReferences=[reference(site, controller=True)], finalizers=[OLD], labels={"a": "b"})
     edit(server, note="1")
     for _ in range(2):
@@ -99,8 +101,8 @@ async def test_taken_fields(server, site, setup, caplog):
 @pytest.mark.parametrize(
     ("controlled", "options"), [(False, {"adopt": False}), (True, {"adopt": True}), (True, {"owned": False})], ids=str
 )
-async def test_only_of_our_objects(server, site, setup, controlled, options):
-    """When an object is not ours to write, it should keep its fields and their managers."""
+async def test_fields_of_a_foreign_object_are_not_taken(server, site, setup, controlled, options):
+    """When an object has another controller or adopt=False rejects it, it should raise and take no fields."""
     other = reference(site, name="b", uid="other", controller=True)
     before = await made_by_old(server, ownerReferences=[other] * controlled)
     with pytest.raises(ValueError, match="another controller" if controlled else "has not made it"):
@@ -108,7 +110,7 @@ async def test_only_of_our_objects(server, site, setup, controlled, options):
     assert stored(server) == before
 
 
-async def test_not_for_an_owner_that_is_gone(server):
+async def test_fields_are_not_taken_if_the_owner_is_deleted(server):
     """When the apply cannot be sent because its owner is gone, it should not take the fields either."""
     before = await made_by_old(server)
 
@@ -122,8 +124,8 @@ async def test_not_for_an_owner_that_is_gone(server):
 
 
 @pytest.mark.parametrize("step", [is_take, lambda request: b'"data"' in request.body], ids=["take", "apply"])
-async def test_a_write_in_between(server, caplog, step):
-    """When a person writes just before either request, that field should stay theirs, and the take-over be reported once."""
+async def test_edit_during_a_field_migration_is_kept(server, caplog, step):
+    """When a user edits a field during a field migration, it should keep that field and log the adoption once."""
     await made_by_old(server)
 
     async def interfere(_exchange, proceed):
@@ -138,7 +140,7 @@ async def test_a_write_in_between(server, caplog, step):
 
 
 @whatever_is_kept
-async def test_fields_that_come_later(server, setup):
+async def test_field_added_later_is_removed_despite_a_failed_apply(server, setup):
     """When a named manager adds a field later and the first apply after taking it fails, it should still be removed."""
     async with operating(server, taking("test", adopt=False), setup):
         await asyncio.sleep(1)
@@ -148,8 +150,8 @@ async def test_fields_that_come_later(server, setup):
     assert stored(server)["data"] == {"a": "b"}
 
 
-async def test_a_manager_that_is_still_at_work(server, caplog):
-    """When the named manager sets its field again each time, it should slow down and say so."""
+async def test_taking_fields_of_an_active_manager_backs_off(server, caplog):
+    """When the manager named in take_fields_of keeps restoring its field, it should back off and warn."""
     async with operating(server, taking("test"), owning()):
         for _ in range(300):
             await asyncio.sleep(0.5)
@@ -167,8 +169,8 @@ async def test_a_manager_that_is_still_at_work(server, caplog):
         ({"take_fields_of": ["old"], "shared": True}, ValueError),
     ],
 )
-async def test_wrong_managers(server, options, error):
-    """When the managers are no list of names, or a share would take them, it should say so and send nothing."""
+async def test_invalid_take_fields_of_raises_before_any_write(server, options, error):
+    """When take_fields_of is not a list of strings or is combined with shared=True, it should raise and send nothing."""
     with pytest.raises(error, match="take_fields_of"):
         await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), **options))
     assert writes(server) == []
@@ -178,8 +180,10 @@ def finalizers(server):
     return {one["metadata"]["name"]: one["metadata"].get("finalizers") for one in server.objects(WEBSITES)}
 
 
-async def test_former_finalizers(server):
-    """When objects have former names, it should exchange them in one write, or clean up, even unreadable and unselected ones."""
+async def test_former_finalizers_are_replaced_or_finalized(server):
+    """When objects have finalizers listed in `formerly`, it should replace them in one write, or finalize terminating
+    objects, even quarantined and unselected ones.
+    """
     cases = {
         "living": ([OLD, OTHER, "legacy"], {}),
         "both": ([NEW, OLD], {}),
@@ -216,8 +220,10 @@ async def test_former_finalizers(server):
     assert len(writes(server)) == 6
 
 
-async def test_a_clean_up_that_fails(server):
-    """When an object is deleted during the exchange and the clean-up fails, the former finalizer should stay until it works."""
+async def test_former_finalizer_stays_until_cleanup_succeeds(server):
+    """When an object is deleted while its former finalizer is being replaced, it should keep that finalizer until the
+    cleanup succeeds.
+    """
     server.patch(WEBSITES, "a", {"metadata": {"finalizers": [OLD]}}, namespace="shop")
     attempts, reconciled = [], Calls()
 
@@ -237,8 +243,8 @@ async def test_a_clean_up_that_fails(server):
 
 
 @pytest.mark.parametrize(("formerly", "error"), [(OLD, TypeError), (["orphan"], ValueError)])
-async def test_wrong_former_names(server, formerly, error):
-    """When the former names are one string or the garbage collector's, it should say so at once."""
+async def test_invalid_former_finalizer_names_raise(server, formerly, error):
+    """When `formerly` is a string or names a finalizer of the garbage collector, it should raise at once."""
     async with operating(server, Calls()) as (_, controller):
         with pytest.raises(error, match="formerly"):
             controller.finalizer(NEW, Calls(), formerly=formerly)
@@ -261,8 +267,8 @@ def stamp_each_write(server, resource, name):
 
 @whatever_is_kept
 @pytest.mark.parametrize("options", [{"adopt": False}, {"owned": False}, {"shared": True}], ids=str)
-async def test_applies_come_to_rest(server, caplog, setup, options):
-    """When each apply is followed by a stamp, it should write once, read once, and still repair its field."""
+async def test_apply_converges_despite_an_annotation_after_each_write(server, caplog, setup, options):
+    """When another client annotates the object after each apply, it should write once, and again only to correct drift."""
     stamp_each_write(server, CONFIG_MAPS, "c")
     async with operating(server, taking(**options), setup) as (_, controller):
         await asyncio.sleep(5)
@@ -277,8 +283,10 @@ async def test_applies_come_to_rest(server, caplog, setup, options):
             assert server.requests == []
 
 
-async def test_patches_come_to_rest(server):
-    """When the controller's own cache has only metadata and each patch is followed by a stamp, it should write once."""
+async def test_patch_converges_despite_an_annotation_after_each_write(server):
+    """When the cache has only metadata and another client annotates the object after each patch, it should write once,
+    and again only to correct drift.
+    """
     stamp_each_write(server, WEBSITES, "a")
 
     async def reconcile(_, context):
@@ -298,8 +306,10 @@ async def test_patches_come_to_rest(server):
 
 @pytest.mark.long
 @pytest.mark.parametrize("metadata_only", [False, True])
-async def test_a_patch_that_cannot_hold(server, metadata_only):
-    """When the server drops a part of each patch and a webhook stamps it, it should rest, still repair, and try again later."""
+async def test_pruned_patch_is_suspended_and_retried_later(server, metadata_only):
+    """When the server prunes part of a patch and a webhook annotates each write, it should suspend the patch, still
+    correct drift, and retry later.
+    """
     stamps = count()
 
     async def stamp(_exchange, proceed):
@@ -327,7 +337,7 @@ async def test_a_patch_that_cannot_hold(server, metadata_only):
 
 @every_cache
 @pytest.mark.parametrize("options", [{"owned": False}, {"shared": True}], ids=str)
-async def test_edited_by_a_person(server, setup, options):
+async def test_edited_unowned_object_is_corrected_after_a_restart(server, setup, options):
     """When a person has changed the only field of an unowned object, it should be corrected after each restart."""
     for _ in range(3):
         await once(server, taking(adopt=False, **options), setup)
@@ -335,8 +345,10 @@ async def test_edited_by_a_person(server, setup, options):
         edit(server, a="theirs")
 
 
-async def test_replaced_by_a_person(server):
-    """When a person replaces every field and the mark of an object that this process has made, it should be corrected."""
+async def test_own_object_is_corrected_after_losing_all_its_fields(server):
+    """When a user overwrites every field and removes the applied-by annotation of an object that this process created,
+    it should be corrected.
+    """
     async with operating(server, taking(adopt=False, owned=False), watching()):
         await asyncio.sleep(1)
         server.patch(CONFIG_MAPS, "c", {"metadata": {"annotations": None}, "data": {"a": "theirs"}}, namespace="shop")
@@ -356,14 +368,18 @@ async def test_replaced_by_a_person(server):
     ],
     ids=str,
 )
-async def test_the_mark(server, metadata, options, marked):
-    """When an owner, a label or an annotation tells whose an object is, or that is never asked, it should get no mark."""
+async def test_applied_by_annotation_is_added_only_if_needed(server, metadata, options, marked):
+    """When an object is applied, it should get the applied-by annotation only under adopt=False and if it has no owner,
+    label or annotation.
+    """
     found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(**metadata), **options))
     assert (MARK in found.metadata.annotations) == marked
 
 
-async def test_a_copy_with_the_mark(server):
-    """When a person's object has the mark's text but no field of ours, it should be refused with a command that deletes nothing."""
+async def test_copied_applied_by_annotation_does_not_prove_ownership(server):
+    """When a foreign object has a copy of the applied-by annotation, it should be rejected with a kubectl command that
+    hands it over.
+    """
     before = await made_by_old(server, annotations={MARK: "websites"})
     with pytest.raises(ValueError, match="kubectl apply --server-side") as refusal:
         await once(server, taking(adopt=False, owned=False))
@@ -373,8 +389,10 @@ async def test_a_copy_with_the_mark(server):
 
 @pytest.mark.parametrize("status", [400, 403, 422, 500])
 @pytest.mark.parametrize("applied_before", [False, True])
-async def test_a_refused_apply_takes_nothing(server, status, applied_before):
-    """When the body is refused, the fields should be their managers' again, so that an apply without the argument keeps them."""
+async def test_rejected_apply_restores_field_ownership(server, status, applied_before):
+    """When an apply with take_fields_of is rejected, it should restore field ownership, so that a later plain apply
+    keeps those fields.
+    """
     await made_by_old(server)
     if applied_before:
         await once(server, taking(adopt=True))
@@ -396,8 +414,10 @@ async def test_a_refused_apply_takes_nothing(server, status, applied_before):
     assert stored(server)["data"] == {"a": "b", "dropped": "1"}
 
 
-async def test_fields_that_cannot_be_given_back(server, caplog):
-    """When the server is away after the fields were taken, a warning should say that they are at risk."""
+async def test_failure_to_restore_field_ownership_logs_a_warning(server, caplog):
+    """When the server becomes unavailable after fields were taken, it should warn that their ownership was not
+    restored.
+    """
     await made_by_old(server)
 
     async def away_after_taking(exchange, proceed):
@@ -410,7 +430,7 @@ async def test_fields_that_cannot_be_given_back(server, caplog):
     assert "shop/c keeps the fields that were taken from ['old']" in caplog.text
 
 
-async def test_none_for_take_fields_of(server):
+async def test_take_fields_of_none_takes_nothing(server):
     """When an optional setting passes None as take_fields_of, the apply should take nothing."""
     async with stepping(server) as step:
         assert (
@@ -418,8 +438,8 @@ async def test_none_for_take_fields_of(server):
         )
 
 
-async def test_a_deletion_after_fields_were_taken(server):
-    """When an apply fails and its object is gone, there should be nothing to give back, and the error be the apply's."""
+async def test_deletion_during_a_migration_does_not_hide_the_apply_error(server):
+    """When an apply fails after taking fields and the object was deleted, it should raise the apply's error."""
     await made_by_old(server)
 
     async def delete_and_fail(exchange, proceed):

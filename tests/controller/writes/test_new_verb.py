@@ -35,7 +35,7 @@ def site(server):
     return site
 
 
-async def test_the_owner_check(server, site):
+async def test_new_verb_rejects_a_deleted_owner(server, site):
     """When the body names only an owner that is gone, it should not be sent."""
     patch = {"metadata": {"ownerReferences": [reference(site) | {"name": "gone", "uid": "1"}]}}
     with pytest.raises(ApiError, match="its owner Website gone"):
@@ -43,7 +43,7 @@ async def test_the_owner_check(server, site):
 
 
 @pytest.mark.parametrize("problem", ["fight", "hot loop"])
-async def test_the_warnings(server, caplog, problem):
+async def test_new_verb_warns_of_fights_and_hot_loops(server, caplog, problem):
     """When the write keeps being undone, or keeps triggering the next reconcile, one warning should name the field."""
     numbers = count()
     if problem == "fight":

@@ -1,4 +1,4 @@
-"""A write is skipped only if the server would hold the same had it been sent."""
+"""A write is skipped only if sending it would not change the stored object."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def holding_events(server) -> asyncio.Event:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_FAULT_EXAMPLES", "14"))))
-async def test_histories(server, seed):
+async def test_generated_writes_end_as_if_none_was_skipped(server, seed):
     """When writes of every kind meet other writers, lagging caches and restarts, it should end as if each had been sent."""
     async with server.api_client() as api:
         judge = Judge(api, WEBSITES, ["shop", "twin"], seed, holding_events(server))
@@ -56,8 +56,8 @@ async def test_histories(server, seed):
 
 
 @pytest.mark.parametrize("first", ["apply", "wrote", "no answer"])
-async def test_the_last_write_counts(server, first):
-    """When a run changes its object in any way and then patches it back, the patch should be sent."""
+async def test_patch_that_reverts_an_own_write_is_sent(server, first):
+    """When a reconcile changes its object and then patches it back while the cache lags, it should send the patch."""
     server.create(WEBSITES, website() | {"metadata": {"name": "a", "namespace": "shop", "labels": {"state": "idle"}}})
     busy = {"metadata": {"name": "a", "labels": {"state": "busy"}}}
 
@@ -85,7 +85,7 @@ async def test_the_last_write_counts(server, first):
 @pytest.mark.parametrize(
     "options", [{}, {"adopt": False}, {"owned": False, "adopt": False}, {"shared": True, "adopt": False}], ids=str
 )
-async def test_a_restart(server, options):
+async def test_noop_applies_are_skipped_and_counted_after_a_restart(server, options):
     """When an operator restarts, it should send only the applies that change something, and count the others as skipped."""
     server.create(WEBSITES, website())
     registry, heads = CollectorRegistry(), set()
@@ -115,8 +115,8 @@ async def test_a_restart(server, options):
     assert heads == {("v1", "ConfigMap")}
 
 
-async def test_delete_long_after_a_write_without_an_answer(server):
-    """When no cache follows an object, a uid that an earlier run has seen should not keep a later run from deleting it."""
+async def test_stale_uid_of_an_unwatched_object_does_not_block_a_delete(server):
+    """When an unwatched object was recreated since an earlier reconcile saw it, it should still be deleted."""
     server.create(WEBSITES, website())
 
     async def reconcile(obj, context):
@@ -140,8 +140,8 @@ async def test_delete_long_after_a_write_without_an_answer(server):
 
 
 @pytest.mark.parametrize("cached", [True, False])
-async def test_patch_object(server, cached):
-    """When another object is patched, it should never be created, and a patch that a cache shows to hold is not sent."""
+async def test_patch_object_skips_cached_noops_and_never_creates(server, cached):
+    """When another object is patched, it should skip a no-op that the cache proves, and never create the object."""
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
     server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "other"}, "spec": {"replicas": 1}})
@@ -173,8 +173,10 @@ async def test_patch_object(server, cached):
     assert (found["spec"], found["status"]) == ({"paused": True, "replicas": 3}, {"replicas": 1})
 
 
-async def test_a_scale_is_awaited(server):
-    """When a run has scaled an object that a selector follows, the next run should see that, however late the cache is."""
+async def test_next_reconcile_waits_for_the_cache_to_see_a_scale(server):
+    """When a reconcile scales an object watched with a label selector and the cache lags, the next reconcile should see
+    the new replicas.
+    """
     server.add_resource(DEPLOYMENTS)
     server.create(WEBSITES, website())
     server.create(DEPLOYMENTS, {"metadata": {"name": "d", "namespace": "shop", "labels": {"a": "b"}}, "spec": {}})
@@ -195,7 +197,7 @@ async def test_a_scale_is_awaited(server):
 
 
 @pytest.mark.parametrize("subresource", ["", "status"])
-async def test_patch_of_an_object_made_anew(server, subresource):
+async def test_recreated_object_is_not_patched(server, subresource):
     """When the object in the cache was deleted and created again, a patch should leave the new one alone."""
     for name in "ab":
         server.create(WEBSITES, website(name))
@@ -216,8 +218,8 @@ async def test_patch_of_an_object_made_anew(server, subresource):
     assert (done, found["spec"], found.get("status")) == (["a"], {"domain": "b.test"}, None)
 
 
-async def test_an_informer_of_another_cluster(server, caplog):
-    """When a controller reads from another server than the manager's, it should say where its writes go; else nothing."""
+async def test_informer_of_another_cluster_logs_where_writes_go(server, caplog):
+    """When a controller's informer reads from a different API server than the Manager, it should log where writes go."""
     async with FakeApiServer([WEBSITES]) as other:
         for source, lines in ((server, 0), (other, 1)):
             async with source.api_client() as api, InformerFactory(api) as factory:
@@ -229,7 +231,7 @@ async def test_an_informer_of_another_cluster(server, caplog):
         assert f"from {other.url}, but its writes go to {server.url}" in caplog.text
 
 
-async def test_a_patch_of_string_data(server):
+async def test_string_data_patch_corrects_drift_every_time(server):
     """When a person changes a key of a Secret again and again, a patch of its stringData should put it back each time."""
     server.add_resource(SECRETS)
     server.create(SECRETS, {"metadata": {"name": "s", "namespace": "shop"}})
@@ -248,8 +250,8 @@ async def test_a_patch_of_string_data(server):
 
 
 @pytest.mark.parametrize(("theirs", "same"), [({}, False), ({"f:podSelector": {"f:matchLabels": {}}}, True)])
-def test_a_map_that_was_applied_empty(theirs, same):
-    """When a map that is held as a whole is filled, it should count as changed, unless another manager holds what is in it."""
+def test_filled_map_is_a_change_unless_others_own_its_keys(theirs, same):
+    """When a map that was applied empty gains keys, it should count as changed unless another manager owns them."""
 
     def policy_with(selector, others):
         entries = [

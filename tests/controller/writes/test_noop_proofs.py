@@ -19,8 +19,10 @@ def obj(*entries, **content):
     return KubeObject.parse(json.dumps({"metadata": {"name": "a", "managedFields": entries}, **content}).encode())
 
 
-def test_a_fingerprint():
-    """When only our status entry or nothing changes, the fingerprint should match. Another value should not."""
+def test_fingerprint_ignores_status_but_not_an_applied_value():
+    """When an object is compared with its fingerprint, it should ignore a status write and detect a changed applied
+    value.
+    """
     ours = entry("ours", {"f:size": {}})
     before = fingerprint(obj(ours, size=1), "ours")
     status = entry("ours", {"f:status": {}}, subresource="status")
@@ -30,44 +32,44 @@ def test_a_fingerprint():
 
 
 @pytest.mark.parametrize(("theirs", "expected"), [({"f:other": {}}, True), ({"f:map": {"f:key": {}}}, False)])
-def test_a_map_that_another_manager_shares(theirs, expected):
+def test_map_shared_with_another_manager_proves_no_noop(theirs, expected):
     """When another manager owns a key in a map that we own as a leaf, equal values should not count as proof."""
     stored = obj(entry("ours", {"f:map": {}}), entry("theirs", theirs), map={"key": 1}, other=1)
     assert matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "map": {"key": 1}}) is expected
 
 
-def test_the_manager_of_a_list_item():
+def test_only_the_manager_of_the_given_list_item_is_named():
     """When managers own different items of a list, only the manager of the item in question should be named."""
     first, second = (entry(name, {"f:items": {f'k:{{"name":"{name}"}}': {}}}) for name in "ab")
     assert managers_of(obj(first, second, items=[{"name": "a"}, {"name": "b"}]), ("items", 1)) == ["b"]
 
 
-def test_a_zero_that_was_removed():
+def test_removed_zero_changes_the_fingerprint():
     """When a field that we applied as 0 is now absent, the fingerprint should differ."""
     ours = entry("ours", {"f:replicas": {}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, replicas=0), "ours"))
 
 
-def test_a_map_that_the_cache_lacks():
+def test_missing_owned_map_counts_as_changed():
     """When `managedFields` name keys of a map that the object lacks, it should count as changed, and not raise."""
     ours = entry("ours", {"f:data": {"f:a": {}}})
     assert not is_unchanged(obj(ours), "ours", fingerprint(obj(ours, data={"a": "b"}), "ours"))
     assert not StepLookup().has_field({}, ("f:data", "f:a"))
 
 
-def test_an_empty_key_of_another_manager():
+def test_empty_key_of_another_manager_is_ignored():
     """When another manager changes the key "" of a map that we created, our fields should count as unchanged."""
     entries = entry("ours", {"f:map": {".": {}, "f:a": {}}}), entry("theirs", {"f:map": {"f:": {}}})
     before = fingerprint(obj(*entries, map={"a": 1, "": 1}), "ours")
     assert is_unchanged(obj(*entries, map={"a": 1, "": 2}), "ours", before)
 
 
-def test_null_in_place_of_our_map():
+def test_null_for_an_owned_map_is_not_a_noop():
     """When the body has null where we own the keys of a map, the apply should not be a no-op."""
     stored = obj(entry("ours", {"f:data": {"f:a": {}}}), data={"a": "b"})
     assert not matches_body(stored, "ours", "v1", {"metadata": {"name": "a"}, "data": None})
 
 
-def test_the_longest_manager_name():
+def test_manager_name_of_128_bytes_is_not_shortened():
     """When a field manager has the 128 bytes that the server allows, it should keep the name that clusters have stored."""
     assert manager_name("a" * 63, "b" * 64) == "a" * 63 + "/" + "b" * 64

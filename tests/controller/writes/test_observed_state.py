@@ -23,8 +23,8 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
-async def test_a_reported_write_proves_nothing(server):
-    """When another client's response lacks a field, a patch that removes that field should still be sent."""
+async def test_response_passed_to_wrote_does_not_prove_a_noop(server):
+    """When a response passed to `wrote` lacks a field, it should still send a patch that removes that field."""
 
     async def act(context):
         response = server.patch(WEBSITES, "a", {"spec": {"size": 1}}, namespace="shop")
@@ -35,8 +35,8 @@ async def test_a_reported_write_proves_nothing(server):
         assert await step.sends(act) == "patch"
 
 
-async def test_responses_out_of_order(server):
-    """When an older response is reported after a newer one, a cache that has only the older write should prove nothing."""
+async def test_out_of_order_responses_do_not_cause_a_skipped_write(server):
+    """When `wrote` gets an older response after a newer one, it should not skip a patch that matches the older state."""
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
     async def act(context):
@@ -74,7 +74,7 @@ def after_a_failure(patch):
 
 @pytest.mark.usefixtures("child")
 @pytest.mark.parametrize(("status", "expected"), [(400, "patch 400"), (500, "patch 500, patch")])
-async def test_the_cache_after_a_failed_write(server, status, expected):
+async def test_cache_proves_a_noop_after_a_400_but_not_a_500(server, status, expected):
     """When a write fails, the cache should still prove a no-op only if the server has certainly stored nothing."""
     server.faults.add(match("patch", CONFIG_MAPS), faults.status_answer(status, "Failed", "no"))
     async with stepping(server, owning()) as step:
@@ -82,7 +82,7 @@ async def test_the_cache_after_a_failed_write(server, status, expected):
 
 
 @pytest.mark.usefixtures("child")
-async def test_a_read_after_an_unknown_outcome(server):
+async def test_read_after_an_unknown_outcome_can_prove_a_noop(server):
     """When the object is read after a write with an unknown outcome, that state should prove a no-op again."""
     server.faults.add(match("patch", CONFIG_MAPS), BROKEN)
     async with stepping(server, owning()) as step:
@@ -90,7 +90,7 @@ async def test_a_read_after_an_unknown_outcome(server):
 
 
 @pytest.mark.usefixtures("child")
-async def test_writes_that_the_cache_has_seen(server):
+async def test_writes_are_forgotten_once_the_cache_sees_them(server):
     """When the cache has seen a patch or a deletion, the process should keep no record of it as unseen."""
 
     # With a finalizer, the response to the deletion is the object, which has a resourceVersion.
@@ -106,7 +106,7 @@ async def test_writes_that_the_cache_has_seen(server):
         assert await step(unseen) == {}
 
 
-async def test_data_that_mentions_partial_metadata(server):
+async def test_data_that_mentions_partial_metadata_still_proves_a_noop(server):
     """When an object's data merely contains the word PartialObjectMetadata, it should still prove a no-op."""
     data = {"data": {"kind": "PartialObjectMetadata"}}
     server.create(CONFIG_MAPS, config_map(namespace="shop") | data)

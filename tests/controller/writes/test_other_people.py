@@ -1,4 +1,4 @@
-"""Operators among a user, a garbage collector and a program that changes things back, over generated schedules."""
+"""Randomized schedules of operators, a user, the garbage collector and a client that reverts writes."""
 
 from __future__ import annotations
 
@@ -172,8 +172,10 @@ def _ties(obj: Any) -> set[tuple[str, str]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(int(os.environ.get("INFORMER_TEST_WORLDS", "4"))))
-async def test_other_people(server, seed):
-    """When others act at any moment, they should lose nothing, and the operators should converge without haste."""
+async def test_operators_converge_without_losing_other_clients_data(server, seed):
+    """When other clients write at random times, the operators should preserve their data and converge, with at most 20
+    reconciles per second for each key.
+    """
     world = World(server, seed)
     async with AsyncExitStack() as stack:
         for name in world.operators:

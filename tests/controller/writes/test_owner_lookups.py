@@ -38,8 +38,8 @@ def watching_secrets(manager, _):
     ("is_watched", "exists", "expected"),
     [(True, False, "apply!"), (True, True, "list, apply!"), (False, False, "get, apply!")],
 )
-async def test_when_an_owner_is_read(server, parent, is_watched, exists, expected):
-    """When an owner is cached, that should be enough for a new object, but not for one that could be lost."""
+async def test_cached_owner_is_trusted_only_for_a_new_object(server, parent, is_watched, exists, expected):
+    """When a body adds an owner, it should read that owner unless the owner is cached and the object is new."""
     if exists:
         server.create(CONFIG_MAPS, config_map(namespace="shop"))
 
@@ -51,7 +51,7 @@ async def test_when_an_owner_is_read(server, parent, is_watched, exists, expecte
         assert (await step.sends(owned_by(parent))).removeprefix("peek, ") == expected
 
 
-async def test_an_owner_that_the_cache_has_not_seen(server, parent):
+async def test_owner_is_read_if_the_cache_has_an_older_uid(server, parent):
     """When the cache still has a predecessor of the owner, the owner should be read."""
     async with stepping(server, watching_secrets) as step:
         await asyncio.sleep(1)
@@ -61,7 +61,7 @@ async def test_an_owner_that_the_cache_has_not_seen(server, parent):
         assert await step.sends(owned_by(reference(new))) == "list, apply!"
 
 
-async def test_an_owner_that_may_only_be_patched(server, parent):
+async def test_owner_is_checked_by_dry_run_if_get_is_forbidden(server, parent):
     """When the operator may not get an owner but may patch it, a dry run should show that the owner is gone."""
     server.forbid(SECRETS, "get")
     server.delete(SECRETS, "parent", namespace="shop")
@@ -72,7 +72,7 @@ async def test_an_owner_that_may_only_be_patched(server, parent):
 
 
 @pytest.mark.parametrize("request_for", ["the owner", "discovery"])
-async def test_an_owner_that_cannot_be_looked_up(server, parent, request_for):
+async def test_server_error_in_an_owner_lookup_fails_the_write(server, parent, request_for):
     """When looking up an owner fails with a server error, the write should fail and not trust the caller."""
     path = "/api/v1" if request_for == "discovery" else SECRETS.path("shop", "parent")
     server.faults.add(match(when=lambda one: one.path == path), BROKEN)
@@ -82,7 +82,7 @@ async def test_an_owner_that_cannot_be_looked_up(server, parent, request_for):
 
 
 @pytest.mark.parametrize("owner", ["a watched one", "the reconciled object"])
-async def test_a_watched_owner_becomes_forbidden(server, site, parent, owner):
+async def test_forbidden_read_of_a_watched_owner_fails_the_write(server, site, parent, owner):
     """When an owner that an informer watches may no longer be read, the write should fail and not trust the cache."""
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     resource = SECRETS if owner == "a watched one" else WEBSITES
@@ -101,7 +101,7 @@ async def test_a_watched_owner_becomes_forbidden(server, site, parent, owner):
             await step(act)
 
 
-async def test_an_owner_in_another_api_version(server):
+async def test_owner_is_found_in_the_cache_of_another_api_version(server):
     """When a reference names another API version than the informer, the owner should be found in that informer's cache."""
     old = evolve(SECRETS, group="example.test", plural="pools", kind="Pool", version="v1beta1")
     new = evolve(old, version="v1")
@@ -112,8 +112,8 @@ async def test_an_owner_in_another_api_version(server):
         assert await step.sends(owned_by(owner)) == "apply!"
 
 
-async def test_an_unreadable_owner_of_an_existing_object(server, parent):
-    """When an owner may not be read, it should be trusted whether the object has it already or has never had it."""
+async def test_owner_is_trusted_if_reading_it_is_forbidden(server, parent):
+    """When RBAC forbids reading an owner, it should accept both a new and an existing reference to that owner."""
     server.forbid(SECRETS)
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     patch = {"metadata": {"ownerReferences": [parent]}}
@@ -129,8 +129,10 @@ async def test_an_unreadable_owner_of_an_existing_object(server, parent):
 
 
 @pytest.mark.parametrize("meanwhile", ["deleted", "recreated", "given an owner", "forbidden", "broken"])
-async def test_a_deferred_owner_that_is_not_set(server, parent, caplog, meanwhile):
-    """When an object that a finalizer created has changed hands or cannot be patched, the deletion should still finish."""
+async def test_finalizer_finishes_if_a_deferred_owner_cannot_be_set(server, parent, caplog, meanwhile):
+    """When an object that a finalizer created is deleted, adopted or cannot be patched before it gets its owner, it
+    should still remove the finalizer.
+    """
     Collector(server, WEBSITES, CONFIG_MAPS)
     calls = []
 
@@ -160,7 +162,7 @@ async def test_a_deferred_owner_that_is_not_set(server, parent, caplog, meanwhil
 
 
 @pytest.mark.parametrize(("write", "expected"), [("owners", "get, patch!"), ("status", "patch!")])
-async def test_patching_a_quarantined_object(server, parent, write, expected):
+async def test_patch_of_a_quarantined_object_reads_only_its_owners(server, parent, write, expected):
     """When a finalizer patches its quarantined object, it should look up each owner, but need no read of the object."""
     results = []
 

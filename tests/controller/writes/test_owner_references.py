@@ -54,8 +54,10 @@ def parent(server):
 @pytest.mark.parametrize("seen", [True, False], ids=["seen", "unseen"])
 @pytest.mark.parametrize("in_body", [True, False], ids=["in the body", "added"])
 @pytest.mark.parametrize("stage", ["marked", "orphaned", "held", "gone", "replaced"])
-async def test_orphaned_during_a_run(server, site, collector, stage, in_body, seen):
-    """When the owner is deleted with --cascade=orphan during its run, its object should stay, however far that has got."""
+async def test_dependent_orphaned_during_a_reconcile_survives(server, site, collector, stage, in_body, seen):
+    """When the owner is deleted with --cascade=orphan during its reconcile, it should leave the dependent orphaned, at
+    any stage of the deletion.
+    """
     body = config_map(ownerReferences=[reference(site, controller=True)]) if in_body else config_map()
     if stage == "held":
         server.patch(WEBSITES, "a", HOLD, namespace="shop")
@@ -78,8 +80,10 @@ async def test_orphaned_during_a_run(server, site, collector, stage, in_body, se
 
 
 @pytest.mark.parametrize("cascade", CASCADES)
-async def test_adoption_after_a_retry_after(server, collector, cascade):
-    """When the owner is deleted while a take-over waits for a busy server, it should not take the object along."""
+async def test_adoption_fails_if_the_owner_is_deleted_during_a_retry_after(server, collector, cascade):
+    """When the owner is deleted while an adoption waits for a Retry-After, it should raise 409 and leave the object
+    unchanged.
+    """
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop"))
     busy = faults.status_answer(429, "TooManyRequests", "busy", retry_after=2)
     server.faults.add(match(when=lambda request: b"ownerReferences" in request.body), busy)
@@ -102,8 +106,10 @@ PATHS = {
 
 
 @pytest.mark.parametrize("write", PATHS.values(), ids=PATHS)
-async def test_references_of_the_author(server, collector, parent, write):
-    """When a body names an owner that the collector would not count, it should be refused, or left out beside a good one."""
+async def test_dangling_owner_references_are_rejected_or_dropped(server, collector, parent, write):
+    """When a body has a dangling owner reference, it should reject the write, or drop the reference if a valid one
+    remains.
+    """
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     node = server.create(NODES, {"metadata": {"name": "node"}})
     elsewhere = server.create(SECRETS, {"metadata": {"name": "far", "namespace": "other"}})
@@ -131,8 +137,10 @@ async def test_references_of_the_author(server, collector, parent, write):
     assert collector.deleted == []
 
 
-async def test_owner_out_of_reach(server, site, caplog):
-    """When a body names the run's object from another namespace or from none, it should not be sent."""
+async def test_owner_reference_across_namespaces_is_never_sent(server, site, caplog):
+    """When a body names the reconciled object as owner, it should raise for another namespace, and drop the reference
+    for a cluster-scoped object.
+    """
     ones = [reference(site)]
     with pytest.raises(ValueError, match="other/c cannot be owned by shop/a"):
         await once(
@@ -147,8 +155,10 @@ async def test_owner_out_of_reach(server, site, caplog):
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("readable", [True, False])
-async def test_orphaned_by_another_owner(server, collector, parent, path, readable):
-    """When another owner has orphaned an object, it should not be put back, even if the operator may not read that owner."""
+async def test_reference_to_an_orphaning_owner_is_not_restored(server, collector, parent, path, readable):
+    """When another owner has orphaned an object, it should not restore the reference, even if reading that owner is
+    forbidden.
+    """
     if not readable:
         server.forbid(SECRETS)
 
@@ -166,8 +176,8 @@ async def test_orphaned_by_another_owner(server, collector, parent, path, readab
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
 @pytest.mark.parametrize("cache", ["cached", "no managed fields"])
-async def test_the_last_living_owner(server, collector, parent, path, cache):
-    """When a write would leave only an owner that is gone, it should be refused."""
+async def test_write_that_leaves_only_a_deleted_owner_is_rejected(server, collector, parent, path, cache):
+    """When a write would leave only a deleted owner, it should be rejected."""
     node = server.create(NODES, {"metadata": {"name": "node"}})
 
     async def act(_, context):
@@ -183,8 +193,10 @@ async def test_the_last_living_owner(server, collector, parent, path, cache):
 
 
 @pytest.mark.parametrize("path", ["patch", "delete"])
-async def test_the_finalizer_orphan_stays(server, collector, path):
-    """When a run sets the finalizers of an object that is orphaning its dependents, or deletes it, they should stay."""
+async def test_patch_and_delete_keep_the_orphan_finalizer(server, collector, path):
+    """When a reconcile deletes an object that is orphaning its dependents, or clears its finalizers, the dependents
+    should survive.
+    """
     server.patch(WEBSITES, "a", HOLD, namespace="shop")
 
     async def act(_, context):
@@ -201,8 +213,10 @@ async def test_the_finalizer_orphan_stays(server, collector, path):
 @pytest.mark.parametrize("cascade", CASCADES)
 @pytest.mark.parametrize("call", ["apply", "get_or_create"])
 @pytest.mark.parametrize("slow", [False, True], ids=["", "slow dependent"])
-async def test_a_finalizer(server, collector, caplog, cascade, call, slow):
-    """When a finalizer creates a job, it should last for the clean-up and then follow the cascade, as an earlier object does."""
+async def test_object_created_by_a_finalizer_follows_the_cascade_afterwards(
+    server, collector, caplog, cascade, call, slow
+):
+    """When a finalizer creates an object, it should survive the cleanup and then follow the propagation policy."""
     jobs = []
 
     async def reconcile(_, context):
@@ -226,8 +240,8 @@ async def test_a_finalizer(server, collector, caplog, cascade, call, slow):
     assert len(server.objects(CONFIG_MAPS)) == (2 if cascade == "Orphan" else 0)
 
 
-async def test_applying_the_runs_own_object(server):
-    """When a run applies its own object, it should neither own itself nor come back after its deletion."""
+async def test_reconciled_object_is_neither_self_owned_nor_recreated(server):
+    """When the reconciled object is applied, it should neither own itself nor be recreated after its deletion."""
 
     async def act(_, context):
         assert owners(await context.apply(WEBSITES, website(size=1), adopt=False)) == []
@@ -239,7 +253,7 @@ async def test_applying_the_runs_own_object(server):
     assert server.objects(WEBSITES) == []
 
 
-async def test_a_busy_object(server):
+async def test_constantly_changing_object_is_still_applied(server):
     """When an object changes before each request, it should be applied all the same."""
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map()))
 
@@ -252,8 +266,10 @@ async def test_a_busy_object(server):
     assert (found["data"]["a"], owners(found)) == ("changed", ["a"])
 
 
-async def test_an_unreadable_owner(server, site, collector, parent):
-    """When an owner may not be read, it should be judged by what other objects have said about it."""
+async def test_forbidden_owner_is_judged_by_its_dependents(server, site, collector, parent):
+    """When RBAC forbids reading an owner, it should infer the owner's namespace and deletion from its dependents'
+    references.
+    """
     ones = [reference(parent, controller=True)]
     server.patch(WEBSITES, "a", {"metadata": {"ownerReferences": ones}}, namespace="shop")
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=ones))
@@ -272,8 +288,10 @@ async def test_an_unreadable_owner(server, site, collector, parent):
 
 
 @pytest.mark.parametrize("path", ["apply", "patch"])
-async def test_orphaned_between_runs(server, collector, parent, caplog, path):
-    """When an unreadable owner has orphaned an object some runs ago, it should not be put back."""
+async def test_reference_orphaned_between_reconciles_is_not_restored(server, collector, parent, caplog, path):
+    """When an owner that RBAC forbids reading orphaned an object several reconciles ago, it should not restore the
+    reference.
+    """
     server.forbid(SECRETS)
     runs = []
 
@@ -293,16 +311,18 @@ async def test_orphaned_between_runs(server, collector, parent, caplog, path):
     assert "allow `get`" in caplog.text
 
 
-async def test_no_right_to_discovery(server, parent):
-    """When the role allows nothing but the write, it should still be sent with the author's owner."""
+async def test_owner_is_kept_if_discovery_is_forbidden(server, parent):
+    """When discovery is forbidden, it should still send the write with the caller's owner reference."""
     refusal = faults.status_answer(403, "Forbidden", "no")
     server.faults.add(match(when=lambda request: request.path == "/api/v1"), refusal, times=None)
     assert owners(await once(server, lambda _, context: PATHS["apply"](context, [reference(parent)]))) == ["parent"]
 
 
 @pytest.mark.parametrize("by", ["the finalizer", "a user"])
-async def test_a_backup_is_kept(server, collector, by):
-    """When an object that a finalizer has created is released before it got its owner, it should never get it."""
+async def test_released_object_never_gets_its_deferred_owner(server, collector, by):
+    """When an object that a finalizer created is orphaned or applied with owned=False before it gets its owner, it
+    should stay unowned.
+    """
 
     async def finalize(_, context):
         if not server.objects(CONFIG_MAPS):
@@ -324,7 +344,7 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_a_child_of_a_terminating_owner(server):
+async def test_owner_is_set_at_once_during_a_background_deletion(server):
     """When a finalizer creates an object during a background deletion, the object should have its owner at once."""
     seen = []
 
@@ -338,8 +358,8 @@ async def test_a_child_of_a_terminating_owner(server):
     assert seen == [["a"]]
 
 
-async def test_owners_in_other_places(server):
-    """When a singleton names an owner, or a reconcile names one in the object's other namespace, it should be accepted."""
+async def test_owner_in_the_dependents_namespace_is_accepted(server):
+    """When a singleton or a reconcile writes to another namespace, it should accept an owner in that namespace."""
     owner = reference(server.create(WEBSITES, {"metadata": {"name": "b", "namespace": "other"}}))
 
     def body(name):
@@ -359,8 +379,8 @@ def child(server):
 
 
 @pytest.mark.usefixtures("child")
-async def test_adopting_for_a_deleted_object(server):
-    """When the reconciled object is gone before it adopts a child, the error should be one that is not logged."""
+async def test_adoption_by_a_deleted_object_raises_deleted_error(server):
+    """When the reconciled object is deleted before it adopts a child, it should raise DeletedError."""
 
     async def act(_, context):
         server.delete(WEBSITES, "a", namespace="shop")

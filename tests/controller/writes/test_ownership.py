@@ -40,7 +40,7 @@ def site(server):
 
 @every_cache
 @pytest.mark.parametrize("how", ["owned", "unowned", "reference in the body"])
-async def test_what_others_made_stays(server, site, setup, how):
+async def test_adopt_false_leaves_a_foreign_object_unchanged(server, site, setup, how):
     """When an object is not the operator's, it should stay as it is under adopt=False, whatever the caches know."""
     theirs = server.create(CONFIG_MAPS, THEIRS)
     body = config_map(ownerReferences=[reference(site)]) if how == "reference in the body" else config_map()
@@ -53,8 +53,10 @@ async def test_what_others_made_stays(server, site, setup, how):
 
 @every_cache
 @pytest.mark.parametrize("owned", [True, False])
-async def test_its_own_after_a_restart(server, setup, owned):
-    """When an object is its own, it should take one request to create and at most three to change after a restart."""
+async def test_adopt_false_accepts_an_own_object_after_a_restart(server, setup, owned):
+    """When adopt=False is set, it should create an object in one request and update it after a restart in at most
+    three.
+    """
     await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=False, owned=owned), setup)
     assert len(writes(server)) == 1
     body = config_map() | {"data": {"a": "new"}}
@@ -64,8 +66,8 @@ async def test_its_own_after_a_restart(server, setup, owned):
     assert len(server.lists(WEBSITES)) <= 2
 
 
-async def test_one_request_without_a_cache(server, caplog):
-    """When no informer follows an object, it should cost one request in each run, and be no quarrel."""
+async def test_unwatched_object_costs_one_request_per_reconcile(server, caplog):
+    """When no informer watches an object, it should send one request per reconcile and report no fight."""
 
     async def reconcile(_, context):
         await context.apply(CONFIG_MAPS, config_map(), adopt=False)
@@ -78,8 +80,8 @@ async def test_one_request_without_a_cache(server, caplog):
 
 
 @pytest.mark.parametrize("adopt", [None, True])
-async def test_taking_over(server, caplog, adopt):
-    """When an object is taken over, it should be reported once unless the author has asked for it."""
+async def test_adoption_is_reported_once_unless_requested(server, caplog, adopt):
+    """When an object is adopted, it should emit one log line and one Event, unless the caller passed adopt=True."""
     server.create(CONFIG_MAPS, THEIRS)
     for _ in range(2):
         found = await once(server, lambda _, context: context.apply(CONFIG_MAPS, config_map(), adopt=adopt))
@@ -90,8 +92,8 @@ async def test_taking_over(server, caplog, adopt):
 
 
 @every_cache
-async def test_another_controller(server, site, setup):
-    """When the controller is a namesake in another API group, it should keep its object even from adopt=True."""
+async def test_object_of_another_controller_is_never_adopted(server, site, setup):
+    """When an object's controller has the same kind and name in another API group, it should reject even adopt=True."""
     other = reference(site, apiVersion="other.test/v1", uid="other", controller=True)
     theirs = server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[other]))
     with pytest.raises(ValueError, match="belongs to another controller"):
@@ -101,8 +103,10 @@ async def test_another_controller(server, site, setup):
 
 @pytest.mark.parametrize("options", [{}, {"owned": False}, {"shared": True}], ids=str)
 @pytest.mark.parametrize("replaced", [True, False])
-async def test_known_object_is_deleted(server, options, replaced):
-    """When a known object is deleted unnoticed, it should be created again, and another of its name be a conflict."""
+async def test_deleted_object_is_recreated_but_a_replacement_conflicts(server, options, replaced):
+    """When an applied object is deleted unnoticed, it should be recreated, or raise 409 if another object has taken its
+    name.
+    """
 
     async def act(_, context):
         await context.apply(CONFIG_MAPS, config_map(), **options)
@@ -116,8 +120,8 @@ async def test_known_object_is_deleted(server, options, replaced):
     assert server.objects(CONFIG_MAPS)[0]["data"] == {"a": "theirs" if replaced else "new"}
 
 
-async def test_version_in_the_body(server):
-    """When the author puts a version into the body, it should still be the condition of the write."""
+async def test_resource_version_in_the_body_is_a_precondition(server):
+    """When the body has a resourceVersion, it should be the precondition of the apply."""
 
     async def act(_, context):
         made = await context.apply(CONFIG_MAPS, config_map())
@@ -131,8 +135,10 @@ async def test_version_in_the_body(server):
 
 @every_cache
 @pytest.mark.parametrize("exists", [True, False])
-async def test_get_or_create(server, setup, exists):
-    """When a password is generated in each run, it should be set once, and be owned only if the operator has created it."""
+async def test_get_or_create_neither_overwrites_nor_adopts(server, setup, exists):
+    """When each reconcile passes a new password to get_or_create, it should keep the first one, and own only an object
+    that it created.
+    """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
     passwords = map(str, count())
@@ -145,8 +151,8 @@ async def test_get_or_create(server, setup, exists):
         assert (found["data"]["a"], owners(found)) == (("theirs", []) if exists else ("0", ["a"]))
 
 
-async def test_apply_after_get_or_create(server):
-    """When a label is applied to what was created once, it should keep its content."""
+async def test_apply_keeps_the_fields_of_get_or_create(server):
+    """When a label is applied to an object from get_or_create, it should keep the object's data."""
 
     async def act(_, context):
         await context.get_or_create(CONFIG_MAPS, config_map())
@@ -155,8 +161,10 @@ async def test_apply_after_get_or_create(server):
     assert (await once(server, act))["data"] == {"a": "b"}
 
 
-async def test_get_or_create_waits(server, site):
-    """When an object is about to go with an earlier owner of the same name, it should not be returned."""
+async def test_get_or_create_waits_for_a_stale_dependent_to_be_collected(server, site):
+    """When the object belongs to a deleted owner of the same name, it should raise RetryError instead of returning the
+    object.
+    """
     server.create(
         CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[reference(site, uid="old", controller=True)])
     )
@@ -164,8 +172,10 @@ async def test_get_or_create_waits(server, site):
         await once(server, lambda _, context: context.get_or_create(CONFIG_MAPS, config_map()))
 
 
-async def test_shares(server):
-    """When objects with long names share an object, it should hold each share until its finalizer takes that back."""
+async def test_shared_fields_stay_until_their_contributor_releases_them(server):
+    """When objects with long names apply to one ConfigMap with shared=True, it should keep each object's fields until
+    its finalizer releases them.
+    """
     names = ["x" * 200 + last for last in "yz"]
     for name in names:
         server.create(WEBSITES, website(name))
@@ -195,8 +205,10 @@ async def test_shares(server):
 
 
 @pytest.mark.parametrize(("adopt", "exists"), [(False, False), (None, False), (True, False), (True, True)])
-async def test_the_role(server, adopt, exists):
-    """When a role is generated, it should allow blocking the owner, and deleting only what may be taken over."""
+async def test_generated_role_grants_delete_only_if_adoption_is_possible(server, adopt, exists):
+    """When a Role is generated for an apply, it should allow updating the owner's finalizers, and `delete` unless
+    adopt=False.
+    """
     if exists:
         server.create(CONFIG_MAPS, THEIRS)
     for _ in range(2):
@@ -206,8 +218,8 @@ async def test_the_role(server, adopt, exists):
     assert ("delete" in verbs["configmaps"]) == (adopt is not False)
 
 
-async def test_blocking_is_refused(server, caplog):
-    """When the server refuses blockOwnerDeletion, it should be left out with one warning, and be tried again later."""
+async def test_rejected_block_owner_deletion_is_omitted_and_retried_later(server, caplog):
+    """When the server rejects blockOwnerDeletion, it should be omitted with one warning, and tried again later."""
     refusal = faults.status_answer(403, "Forbidden", "cannot set blockOwnerDeletion if an ownerReference refers to")
     server.faults.add(match(when=lambda request: b"blockOwnerDeletion" in request.body), refusal)
     names = map(str, count())
@@ -228,7 +240,7 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_a_further_owner(server, site):
+async def test_only_adopt_false_rejects_adding_a_non_controller_owner(server, site):
     """When an apply only adds a non-controlling owner to another controller's object, only adopt=False should reject it."""
     controller = reference(server.create(WEBSITES, website("b")), controller=True)
     server.create(CONFIG_MAPS, config_map(namespace="shop", ownerReferences=[controller]))
@@ -239,8 +251,8 @@ async def test_a_further_owner(server, site):
         assert sorted(owners(await step(applying(body)))) == ["a", "b"]
 
 
-async def test_what_shared_fields_entitle_to(server):
-    """When an object is a person's, adopt=False should reject a shared apply, and our shared fields should not make it ours."""
+async def test_shared_fields_do_not_make_a_foreign_object_ours(server):
+    """When a user created the object, it should be rejected under adopt=False, both before and after a shared apply."""
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     async with stepping(server) as step:
         with pytest.raises(ValueError, match="has not made it"):

@@ -61,8 +61,8 @@ def end(server, name, how):
         (5, "any three", "fails"),
     ],
 )
-async def test_losing_healthy_workers(server, caplog, workers, victims, how):
-    """When workers end every five seconds, each should be replaced at once, without a warning."""
+async def test_lost_healthy_pods_are_replaced_at_once(server, caplog, workers, victims, how):
+    """When worker pods are deleted or fail every five seconds, it should replace each at once, without a warning."""
     rng = random.Random(0)
     async with pool_of(server, workers):
         await asyncio.sleep(5)
@@ -77,7 +77,7 @@ async def test_losing_healthy_workers(server, caplog, workers, victims, how):
     assert warnings(caplog) == []
 
 
-async def test_scaling_up_step_by_step(server, caplog):
+async def test_gradual_scale_up_causes_no_backoff(server, caplog):
     """When the spec asks for one more worker every second, a worker that is lost next should be replaced at once."""
     async with pool_of(server, 1):
         for workers in range(2, 12):
@@ -102,8 +102,8 @@ def crash_new_pods(server, how, lifetimes):
 
 @pytest.mark.parametrize("how", ["fails", "is deleted"])
 @pytest.mark.parametrize(("workers", "shortest", "longest"), [(1, 0, 0), (1, 2, 2), (5, 0.1, 2)])
-async def test_a_crash_loop(server, caplog, how, workers, shortest, longest):
-    """When workers die at once, even at different moments, their replacements should be slowed down."""
+async def test_replacement_of_crashing_pods_backs_off(server, caplog, how, workers, shortest, longest):
+    """When worker pods fail or are deleted within two seconds of their creation, it should back off and warn."""
     rng = random.Random(0)
     crash_new_pods(server, how, [rng.uniform(shortest, longest) for _ in range(1000)])
     async with pool_of(server, workers):
@@ -115,7 +115,7 @@ async def test_a_crash_loop(server, caplog, how, workers, shortest, longest):
     assert "each reconcile creates another" in text
 
 
-async def test_recovering_from_a_crash_loop(server):
+async def test_backoff_ends_after_a_crash_loop(server):
     """When a crash loop is over, the backoff should end although a healthy worker is deleted every ten seconds."""
     lifetimes = [0.5] * 1000
     crash_new_pods(server, "fails", lifetimes)
@@ -130,7 +130,7 @@ async def test_recovering_from_a_crash_loop(server):
 
 
 @pytest.mark.parametrize("cache", ["cached", "not selected", "none", "lagging", "others are deleted"])
-async def test_a_function_that_never_counts(server, caplog, cache):
+async def test_unconditional_create_backs_off_with_any_cache(server, caplog, cache):
     """When a periodic reconcile always creates, it should be slowed down whatever the cache shows."""
     server.create(WEBSITES, website())
     setup = {"not selected": owning(label_selector="a=b"), "none": lambda *_: None}.get(cache, owning())
@@ -159,7 +159,7 @@ async def _without_events(exchange, proceed):
     await proceed()
 
 
-async def test_a_fixed_name(server, caplog):
+async def test_deleted_object_with_a_fixed_name_is_replaced_at_once(server, caplog):
     """When an object with a fixed name is deleted every five seconds, it should be replaced at once."""
     server.create(WEBSITES, website())
 
@@ -174,7 +174,7 @@ async def test_a_fixed_name(server, caplog):
     assert (creates(server) >= 15, warnings(caplog)) == (True, [])
 
 
-async def test_one_create_per_reconcile(server):
+async def test_pool_fills_with_one_create_per_reconcile(server):
     """When each reconcile creates one missing pod and pods live for 100 s, the pool should still fill and stay full."""
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -193,7 +193,7 @@ async def test_one_create_per_reconcile(server):
     assert sizes == {10}
 
 
-async def test_recovering_from_growth_on_demand(server):
+async def test_backoff_ends_after_growth_without_a_spec_change(server):
     """When a pool has grown for a reason outside the spec, its backoff should end although pods keep being deleted."""
     server.add_resource(PODS)
     server.create(WEBSITES, website())
@@ -217,8 +217,8 @@ async def test_recovering_from_growth_on_demand(server):
     assert sizes == {20}
 
 
-async def test_a_replacement_in_every_reconcile(server, caplog):
-    """When a periodic reconcile never finds the pool full because it always has lost a pod, it should not back off."""
+async def test_replacing_a_pod_in_every_reconcile_causes_no_backoff(server, caplog):
+    """When every periodic reconcile replaces one deleted pod, it should not back off."""
     server.add_resource(PODS)
     server.create(WEBSITES, website())
 

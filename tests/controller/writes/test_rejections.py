@@ -1,4 +1,4 @@
-"""Responses that need a second look: a proxy's 404, a defaulted field, and an object without managedFields."""
+"""Diagnosing rejected writes: a proxy's 404, a defaulted field, and an object without managedFields."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def site(server):
     return server.create(WEBSITES, website())
 
 
-async def test_a_proxy_answers_a_delete(server):
+async def test_proxy_404_does_not_count_as_a_successful_delete(server):
     """When a proxy responds to a finalizer's delete with 404, the finalizer should stay until the retry has deleted the object."""
     server.create(CONFIG_MAPS, config_map(namespace="shop"))
     server.faults.add(match("delete", CONFIG_MAPS), PROXY_404)
@@ -36,7 +36,7 @@ async def test_a_proxy_answers_a_delete(server):
     assert (server.objects(CONFIG_MAPS), server.objects(WEBSITES)) == ([], [])
 
 
-async def test_a_proxy_answers_a_status_patch(server):
+async def test_proxy_404_on_a_status_patch_does_not_blame_the_crd(server):
     """When a proxy responds to a status patch with 404, the error should not blame the CRD."""
     server.faults.add(match(subresource="status"), PROXY_404)
     async with stepping(server) as step:
@@ -57,7 +57,7 @@ async def test_a_proxy_answers_a_status_patch(server):
         ("spec.strategy.rollingUpdate", "FieldValueForbidden", {}, False),
     ],
 )
-async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
+async def test_error_suggests_removing_a_forbidden_defaulted_field(server, field, reason, strategy, has_advice):
     """When the server forbids a field that nobody owns and the body lacks, the error should name the patch that removes it."""
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     metadata = {"name": "b", "namespace": "shop", "managedFields": [entry]}
@@ -80,8 +80,10 @@ async def test_a_defaulted_field(server, field, reason, strategy, has_advice):
     ("message", "has_advice"),
     [("only allowed for updateStrategy 'RollingUpdate'", True), ("must be greater than minReadySeconds", False)],
 )
-async def test_a_defaulted_field_that_is_invalid(server, message, has_advice):
-    """When the server calls such a field invalid, the error should name the patch only if the field must be absent."""
+async def test_error_suggests_removal_only_if_the_field_must_be_absent(server, message, has_advice):
+    """When the server rejects a defaulted field as invalid, it should suggest removing the field only if it must be
+    absent.
+    """
     entry = {"manager": "websites", "operation": "Apply", "fieldsV1": {"f:spec": {}}}
     live = {"metadata": {"name": "b", "namespace": "shop", "managedFields": [entry]}, "spec": {"kept": 1}}
     causes = [{"field": "spec.kept", "reason": "FieldValueInvalid", "message": message}]
@@ -103,7 +105,7 @@ def untracked(server):
 
 @pytest.mark.usefixtures("untracked")
 @pytest.mark.parametrize("setup", CACHES.values(), ids=CACHES)
-async def test_taking_fields_before_the_first_apply(server, setup, caplog):
+async def test_untracked_fields_are_taken_before_the_first_apply(server, setup, caplog):
     """When an object has no managedFields, its fields should be taken before the body is first applied."""
     async with stepping(server, setup) as step:
         result = await step(lambda context: context.apply(CONFIG_MAPS, config_map(), adopt=True, take_fields_of=FIRST))
@@ -117,8 +119,8 @@ async def test_taking_fields_before_the_first_apply(server, setup, caplog):
 
 
 @pytest.mark.usefixtures("untracked")
-async def test_an_untracked_object_of_another_controller(server):
-    """When such an object belongs to another controller, its fields should not be taken."""
+async def test_untracked_fields_of_another_controller_are_not_taken(server):
+    """When an object without managedFields has another controller, it should raise and take no fields."""
     owner = reference(server.create(WEBSITES, website("b")), controller=True)
     server.patch(CONFIG_MAPS, "c", {"metadata": {"ownerReferences": [owner], "managedFields": [{}]}}, namespace="shop")
     async with stepping(server) as step:
@@ -128,8 +130,10 @@ async def test_an_untracked_object_of_another_controller(server):
 
 
 @pytest.mark.usefixtures("untracked")
-async def test_the_hint_for_an_untracked_object(server):
-    """When a field of such an object causes a rejection, the error should name before-first-apply."""
+async def test_rejected_untracked_field_suggests_before_first_apply(server):
+    """When a field of an object without managedFields causes a rejection, it should suggest
+    take_fields_of=['before-first-apply'].
+    """
     rejection = faults.status_answer(422, "Invalid", "invalid", causes=[{"field": "data.old"}])
     server.faults.add(match(name="c", when=is_write), rejection)
     async with stepping(server) as step:
@@ -147,8 +151,10 @@ async def test_the_hint_for_an_untracked_object(server):
         ("spec.probe.exec", "is invalid", 0),
     ],
 )
-async def test_a_rejection_of_an_untracked_object(server, field, message, dry_runs):
-    """When no field that the body lacks can have caused a rejection, no dry-run apply should be sent to explain it."""
+async def test_dry_run_is_sent_only_if_an_untracked_field_may_be_the_cause(server, field, message, dry_runs):
+    """When an apply to an object without managedFields is rejected, it should send a dry-run apply only if a field
+    outside the body may be the cause.
+    """
     stored = website("b", size=1, same=[{"name": ""}], changed=[{"name": "a", "value": "1"}], probe={"httpGet": {}})
     body = website("b", size=-1, same=[{"name": ""}], changed=[{"name": "a"}], probe={"exec": {}})
     server.create(WEBSITES, stored)

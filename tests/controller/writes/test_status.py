@@ -47,8 +47,10 @@ def reporting(patch, *conditions, **options):
     ],
     ids=["cached", "metadata only", "no cache"],
 )
-async def test_conditions_of_another_object(server, setup, first, again):
-    """When conditions are given, other types should stay, the stamps should be added, and a repeat should not be sent."""
+async def test_conditions_are_merged_into_another_objects_status(server, setup, first, again):
+    """When a condition is set on another object, it should keep other types, add lastTransitionTime and
+    observedGeneration, and skip a repeat.
+    """
     async with stepping(server, setup) as step:
         assert [await step.sends(reporting({"status": {"size": 1}}, READY)) for _ in range(2)] == [first, again]
     theirs, ours = status_of(server)["conditions"]
@@ -56,7 +58,7 @@ async def test_conditions_of_another_object(server, setup, first, again):
     assert ours == {"type": "Ready", "status": "True", "reason": "Fine", "message": "", "observedGeneration": 1}
 
 
-async def test_conditions_from_a_singleton(server):
+async def test_singleton_sets_a_condition_with_an_empty_patch(server):
     """When a singleton sets only a condition, an empty patch should be enough."""
 
     async def report(context):
@@ -68,8 +70,8 @@ async def test_conditions_from_a_singleton(server):
 
 
 @pytest.mark.parametrize("setup", [owning(POOLS), lambda *_: None], ids=["cached", "no cache"])
-async def test_conditions_after_a_conflict(server, setup):
-    """When the object changes first, the new conditions should stay, and observedGeneration should not claim the new spec."""
+async def test_retry_keeps_new_conditions_and_the_observed_generation(server, setup):
+    """When a status patch conflicts, it should keep the conditions added meanwhile, and not advance observedGeneration."""
     change = {"spec": {"size": 2}, "status": {"conditions": [THEIRS, THEIRS | {"type": "New"}]}}
     before_writes(server, lambda: server.patch(POOLS, "p", change, namespace="shop"), name="p")
     async with stepping(server, setup) as step:
@@ -79,7 +81,7 @@ async def test_conditions_after_a_conflict(server, setup):
     assert (result.metadata.generation, conditions[-1]["observedGeneration"]) == (2, 1)
 
 
-async def test_the_generation_that_the_caller_read(server):
+async def test_observed_generation_argument_overrides_the_cache(server):
     """When the caller states the generation that it read, the condition should get that one although the cache is newer."""
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:
@@ -87,7 +89,7 @@ async def test_the_generation_that_the_caller_read(server):
     assert (result.metadata.generation, result["status"]["conditions"][-1]["observedGeneration"]) == (2, 1)
 
 
-async def test_replace_in_another_object(server):
+async def test_replace_removes_omitted_keys_in_another_objects_status(server):
     """When replace=True is given, a map should have exactly the given keys, and a null status should remove the status."""
     async with stepping(server) as step:
         await step(reporting({"status": {"zones": {"b": 1}}}, replace=True))
@@ -107,15 +109,15 @@ async def test_replace_in_another_object(server):
         (({"size": 1}, READY), {"subresource": "status"}, ValueError, "must have the form"),
     ],
 )
-async def test_misplaced_conditions(server, arguments, options, error, message):
-    """When conditions or replace are used where they mean nothing, it should say so and send nothing."""
+async def test_invalid_status_arguments_raise_before_any_request(server, arguments, options, error, message):
+    """When conditions, replace or observed_generation are misused, it should raise and send nothing."""
     async with stepping(server) as step:
         with pytest.raises(error, match=message):
             await step(lambda context: context.patch_object(POOLS, "p", *arguments, **options))
     assert step.requests == ""
 
 
-async def test_conditions_of_a_missing_object(server):
+async def test_condition_on_a_missing_object_raises_404(server):
     """When the object does not exist, it should raise 404."""
     server.delete(POOLS, "p", namespace="shop")
     async with stepping(server) as step:
@@ -175,7 +177,9 @@ async def test_replace_writes_unset_defaults(server, caplog, library, typed, thr
 @with_and_without_a_model
 @both_methods
 async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, through):
-    """When a stored value differs from an unset default, it should stay, with one warning per field that names the cure."""
+    """When a stored value differs from an unset default, it should be kept, with one warning per field that suggests
+    replace=True.
+    """
     server.patch(WEBSITES, "a", {"status": RUNNING}, namespace="shop")
     cls = status_class(library)
     await write_status(server, cls, cls(phase="Failed"), typed=typed, through=through)
@@ -187,7 +191,7 @@ async def test_a_merge_warns_of_unset_defaults(server, caplog, library, typed, t
 
 
 @libraries
-async def test_a_stored_default_is_no_cause_to_warn(server, caplog, library):
+async def test_stored_default_logs_no_warning(server, caplog, library):
     """When the stored value is the default or is absent, there should be no warning."""
     server.patch(WEBSITES, "a", {"status": {"ready": False}}, namespace="shop")
     cls = status_class(library)
@@ -196,8 +200,10 @@ async def test_a_stored_default_is_no_cause_to_warn(server, caplog, library):
 
 
 @pytest.mark.parametrize("replace", [True, False])
-async def test_a_nested_unset_default(server, caplog, replace):
-    """When the unset default is in a nested instance, it should be written with replace=True, and be named otherwise."""
+async def test_nested_unset_default_is_written_only_with_replace(server, caplog, replace):
+    """When a nested instance has an unset default, it should be written with replace=True, and otherwise be named in a
+    warning.
+    """
     server.patch(WEBSITES, "a", {"status": {"dns": {"ready": True, "signed": True}}}, namespace="shop")
     dns = make("pydantic", "Dns", name=(str, ""), ready=(bool, False), signed=(bool, False))
     cls = make("pydantic", "Status", dns=(dns | None, None))
@@ -207,7 +213,7 @@ async def test_a_nested_unset_default(server, caplog, replace):
     assert named == ([] if replace else ["status.dns.ready", "status.dns.signed"])
 
 
-async def test_unset_in_msgspec(server, caplog):
+async def test_msgspec_unset_field_is_kept_even_with_replace(server, caplog):
     """When a Struct's field is UNSET, it should be left alone even with replace=True."""
     server.patch(WEBSITES, "a", {"status": {"ready": True}}, namespace="shop")
     cls = msgspec.defstruct("Status", [("phase", str), ("ready", bool | msgspec.UnsetType, msgspec.UNSET)])
@@ -215,8 +221,10 @@ async def test_unset_in_msgspec(server, caplog):
     assert status_of(server, WEBSITES) == {"phase": "Failed", "ready": True}
 
 
-async def test_a_stale_field_under_an_alias(server, caplog):
-    """When the stale value is stored under another alias, after a field that is absent, it should still be named."""
+async def test_warning_names_a_stale_field_stored_under_an_alias(server, caplog):
+    """When a value that differs from an unset default is stored under an alias, it should still be named in the
+    warning.
+    """
     pydantic = pytest.importorskip("pydantic")
     server.patch(WEBSITES, "a", {"status": {"isReady": True}}, namespace="shop")
     ready = pydantic.Field(False, validation_alias=pydantic.AliasChoices("ready", "isReady"))
@@ -225,7 +233,7 @@ async def test_a_stale_field_under_an_alias(server, caplog):
     assert ["status.ready" in text for text in warnings(caplog)] == [True]
 
 
-async def test_the_generation_of_the_other_object(server):
+async def test_observed_generation_comes_from_the_patched_object(server):
     """When another object has another generation than the reconciled one, its conditions should get its own."""
     server.patch(POOLS, "p", {"spec": {"size": 2}}, namespace="shop")
     async with stepping(server, owning(POOLS)) as step:

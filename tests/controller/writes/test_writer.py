@@ -25,8 +25,10 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_labels_and_types(server):
-    """When writes are made, each should be counted under its verb, an Event be Normal, and a read stay in its namespace."""
+async def test_writes_use_the_right_metric_verb_event_type_and_namespace(server):
+    """When a reconcile writes, it should count each write under its verb, default Events to Normal, and read only
+    within the namespace.
+    """
     registry = CollectorRegistry()
 
     async def act(context):
@@ -57,7 +59,7 @@ def patching(patch):
 
 
 @pytest.mark.usefixtures("child")
-async def test_the_first_informer_watches_other_namespaces(server):
+async def test_noop_is_proven_by_the_informer_of_the_objects_namespace(server):
     """When only the second informer covers the object's namespace, its cache should prove a no-op."""
 
     def setup(manager, _):
@@ -68,7 +70,7 @@ async def test_the_first_informer_watches_other_namespaces(server):
         assert await step.sends(patching(UNCHANGED)) == ""
 
 
-async def test_the_same_plural_in_another_group(server):
+async def test_cache_of_another_api_group_does_not_skip_a_patch(server):
     """When another API group has the same plural and an object of the same name, its cache should prove nothing."""
     others = Resource("other.test", "v1", "websites", kind="Website")
     server.add_resource(others)

@@ -1,4 +1,4 @@
-"""No needless write, and no race with a program that changes things back."""
+"""Skipping no-op writes, backing off from a client that reverts writes, and limiting hot loops."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ async def publish(_, context):
 
 
 @pytest.mark.parametrize("cache", ["cached", "metadata only", "no managed fields"])
-async def test_changes_of_other_fields(server, caplog, cache):
-    """When others change only their own fields, it should write nothing, and never see a quarrel."""
+async def test_changes_to_other_managers_fields_cause_no_write(server, caplog, cache):
+    """When other clients change only their own fields, it should write nothing and report no fight."""
     async with operating(server, publish, CACHES[cache]):
         for number in range(8):
             await asyncio.sleep(1)
@@ -72,8 +72,8 @@ async def test_changes_of_other_fields(server, caplog, cache):
     assert (server.objects(CONFIG_MAPS)[0]["data"], caplog.text) == ({"a": "b"}, "")
 
 
-async def test_waiting_in_a_loop(server):
-    """When a run repeats a needless write until its object has changed, it should let the cache go on meanwhile."""
+async def test_noop_write_yields_to_the_event_loop(server):
+    """When a reconcile repeats a no-op write until the object changes, it should let the cache update meanwhile."""
     rounds = []
 
     async def reconcile(_, context):
@@ -87,8 +87,8 @@ async def test_waiting_in_a_loop(server):
     assert 0 < len(rounds) < 10_000
 
 
-async def test_writes_at_once(server):
-    """When a write is under way, a call that only seems needless should still come after it."""
+async def test_apparent_noop_waits_for_a_write_in_flight(server):
+    """When a write matches the known state but another write is in flight, it should be sent after that write."""
 
     async def reconcile(obj, context):
         if "status" not in obj:
@@ -100,8 +100,8 @@ async def test_writes_at_once(server):
     assert server.objects(WEBSITES)[0]["status"] == {"phase": "Done"}
 
 
-async def test_string_data(server):
-    """When a key of stringData is changed by a person, it should be put back."""
+async def test_apply_of_string_data_corrects_drift(server):
+    """When a user changes a Secret key that was applied as stringData, it should be restored."""
     server.add_resource(SECRETS)
 
     async def reconcile(_, context):
@@ -117,7 +117,7 @@ async def test_string_data(server):
     assert not any(b"stringData" in one.body for one in server.requests)
 
 
-QUARRELS = {
+FIGHTS = {
     "field": (publish, "c", change_back, "'data.a' of configmaps.v1 shop/c is changed back by 'test'"),
     "deleted": (
         publish,
@@ -149,9 +149,9 @@ QUARRELS = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("write", "name", "undo", "text"), QUARRELS.values(), ids=QUARRELS)
-async def test_a_quarrel(server, caplog, write, name, undo, text):
-    """When each write is undone, it should slow down to one run a minute and say why, once."""
+@pytest.mark.parametrize(("write", "name", "undo", "text"), FIGHTS.values(), ids=FIGHTS)
+async def test_fight_backs_off_to_one_reconcile_a_minute(server, caplog, write, name, undo, text):
+    """When another client reverts every write, it should back off to one reconcile a minute and warn once."""
     undoing(server, undo, name)
     times = []
 
@@ -168,8 +168,8 @@ async def test_a_quarrel(server, caplog, write, name, undo, text):
     assert "kubectl get" in line
 
 
-@pytest.mark.parametrize(("write", "name", "undo", "_text"), QUARRELS.values(), ids=QUARRELS)
-async def test_without_the_backoff(server, caplog, write, name, undo, _text):
+@pytest.mark.parametrize(("write", "name", "undo", "_text"), FIGHTS.values(), ids=FIGHTS)
+async def test_fight_backoff_false_leaves_only_the_rate_limit(server, caplog, write, name, undo, _text):
     """When `fight_backoff` is False, only the rate limit should slow a fight down, and nothing should be logged."""
     undoing(server, undo, name)
 
@@ -184,7 +184,7 @@ async def test_without_the_backoff(server, caplog, write, name, undo, _text):
 @pytest.mark.parametrize("metadata", [{"generateName": "c-"}, {"name": "c"}], ids=["generated", "fixed"])
 @pytest.mark.parametrize("kind", ["controller", "singleton"])
 @pytest.mark.parametrize("fight_backoff", [True, False])
-async def test_intended_creates(server, caplog, kind, metadata, fight_backoff):
+async def test_repeated_creates_are_slowed_only_with_fight_backoff(server, caplog, kind, metadata, fight_backoff):
     """When the same body is created every second, `fight_backoff` should decide whether that is slowed down."""
 
     async def create(*arguments):
@@ -202,8 +202,10 @@ async def test_intended_creates(server, caplog, kind, metadata, fight_backoff):
 
 
 @pytest.mark.parametrize("data", [lambda name: {name: "1"}, lambda name: {"last": name}], ids=["fields", "values"])
-async def test_a_quarrel_with_itself(server, caplog, data):
-    """When two objects apply different bodies to one object, it should slow down and name shared=True."""
+async def test_fight_between_two_keys_backs_off_and_suggests_shared(server, caplog, data):
+    """When the reconciles of two objects apply different bodies to one ConfigMap, it should back off and suggest
+    shared=True.
+    """
     server.create(WEBSITES, website("b"))
 
     async def reconcile(obj, context):
@@ -219,8 +221,10 @@ async def test_a_quarrel_with_itself(server, caplog, data):
     assert ["shared=True" in line for line in caplog.messages] == [True, True]
 
 
-async def test_people_do_not_wait(server):
-    """When a key rests, it should hold no worker, and run at once for an edit and for a deletion."""
+async def test_backoff_delays_no_edit_deletion_or_other_key(server):
+    """When a key is backing off from a fight, it should occupy no worker, and be reconciled at once after an edit or a
+    deletion.
+    """
     undoing(server, change_back)
     seen = []
 
@@ -247,7 +251,7 @@ async def test_people_do_not_wait(server):
         assert len(server.objects(WEBSITES)) == 1
 
 
-async def test_edits_are_no_quarrel(server, caplog):
+async def test_spec_edits_and_occasional_drift_are_not_a_fight(server, caplog):
     """When each edit takes the status through the same phases, or a repair is needed now and then, it should not warn."""
 
     async def reconcile(obj, context):
@@ -266,8 +270,8 @@ async def test_edits_are_no_quarrel(server, caplog):
     assert caplog.text == ""
 
 
-async def test_twenty_runs_a_second(server):
-    """When each run causes the next one by writing something new, it should run at most 20 times in any second."""
+async def test_hot_loop_is_limited_to_twenty_reconciles_a_second(server):
+    """When each reconcile triggers the next by writing a new value, it should reconcile at most 20 times a second."""
     times = []
 
     async def reconcile(_, context):
@@ -294,8 +298,10 @@ LOOPS = {
 
 
 @pytest.mark.parametrize(("write", "text"), LOOPS.values(), ids=LOOPS)
-async def test_runs_that_cause_each_other(server, caplog, write, text):
-    """When each run writes a new value, one warning for all objects should name the field and the cure, and slow nothing down."""
+async def test_hot_loop_logs_one_warning_without_backing_off(server, caplog, write, text):
+    """When each reconcile writes a new value, it should not back off, and log one warning for all objects that names
+    the field and suggests `changed=`.
+    """
     server.create(WEBSITES, website("b"))
 
     async def reconcile(_, context):
@@ -309,8 +315,8 @@ async def test_runs_that_cause_each_other(server, caplog, write, text):
     assert len(writes(server)) >= 60
 
 
-async def test_a_new_value_by_the_clock(server, caplog):
-    """When a new value causes no run, as the cure has it, it should not warn however often it is written."""
+async def test_write_that_triggers_no_reconcile_is_not_a_hot_loop(server, caplog):
+    """When `changed=` ignores a field that each periodic reconcile updates, it should not warn."""
 
     async def reconcile(_, context):
         await context.patch_status({"lastChecked": now()})
@@ -325,7 +331,7 @@ def applying(body=None, **options):
     return lambda context: context.apply(CONFIG_MAPS, body or config_map(), **options)
 
 
-async def test_a_fight_over_the_own_spec(server, caplog):
+async def test_reverts_of_the_reconciled_spec_do_not_end_the_backoff(server, caplog):
     """When the fight is over the reconciled object's own spec, the opponent's edits should not end the backoff."""
     after_writes(server, lambda: server.patch(WEBSITES, "a", {"spec": {"size": 2}}, namespace="shop"), name="a")
 
@@ -339,8 +345,8 @@ async def test_a_fight_over_the_own_spec(server, caplog):
     assert "kubectl get websites.v1.example.test " in text
 
 
-async def test_a_repair_every_few_minutes(server, caplog):
-    """When a write is undone only every two minutes, it should not count as a fight and delay the next reconcile."""
+async def test_write_undone_less_than_once_a_minute_is_not_a_fight(server, caplog):
+    """When an undone write is repeated only every 61 seconds, it should not warn of a fight."""
     async with stepping(server, owning()) as step:
         for _ in range(7):
             await step(applying())
